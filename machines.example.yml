@@ -10,7 +10,7 @@ machines:
     # Le moteur est détecté ; pour le choisir (docs/podman.md) : « engine: podman » ou « engine: docker ».
     nodes:
       # etcd (1, 3 ou 5) : la majorité dans le centre préféré, ou un par centre s'il y en a trois
-      # (docs/centres.md). « rack » : ce qui tombe ensemble ; le leader etcd évite celui du primaire.
+      # (docs/failover.md). « rack » : ce qui tombe ensemble ; le leader etcd évite celui du primaire.
       etcd1: {datacenter: dc1, rack: a}
       etcd2: {datacenter: dc1, rack: b}
       etcd3: {datacenter: remote, rack: c}

@@ -25,7 +25,7 @@ _LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
 _ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
 _FENCE_IN_LIST = re.compile(r"^( +)```.*?^\1```$", re.MULTILINE | re.DOTALL)
 # Other files are wrapped in a page, or a browser would download them or guess their encoding.
-_SHOWN_AS_IS = (".png", ".json")
+_SHOWN_AS_IS = (".png", ".svg", ".json")
 
 
 def build(target: Path, root: Path = ROOT) -> None:
@@ -114,13 +114,12 @@ def _render(pages: Path, target: Path) -> None:
         logging.getLogger("mkdocs").removeHandler(warnings)
 
 
-def _menu(index: str, level: int = 2) -> list[dict[str, object]]:
-    """Return the pages that docs/index.md lists, nested as its headings are."""
-    entries, *sections = index.split(f"\n{'#' * level} ")
-    menu: list[dict[str, object]] = [{title: page} for title, page in _ENTRY.findall(entries)]
-    for section in sections:
-        heading = section.partition("\n")[0]
-        menu.append({heading: _menu(section, level + 1)})
+def _menu(index: str) -> list[dict[str, object]]:
+    """Return the pages that docs/index.md lists, under the headings of its parts."""
+    menu: list[dict[str, object]] = []
+    for part in index.split("\n## ")[1:]:
+        heading = part.partition("\n")[0]
+        menu.append({heading: [{title: page} for title, page in _ENTRY.findall(part)]})
     return menu
 
 

@@ -93,7 +93,7 @@ def fencer(_c: Context) -> None:
     """Sans effet : les pods remplacent eux-mêmes un primaire mort."""
     console.print(
         "Le fencer n'est plus nécessaire : les pods PostgreSQL remplacent eux-mêmes un primaire "
-        "mort (SUCCESSION_SECONDS, docs/succession.md). Désactivez son unité systemd."
+        "mort (SUCCESSION_SECONDS, docs/failover.md). Désactivez son unité systemd."
     )
 
 

@@ -70,7 +70,7 @@ REMEDIES = (
     ("already in use", "libérez ce port, ou changez-le dans .env, puis « invoke up »"),
     (
         r"postgresql\.auto\.conf",
-        "ses données sont intactes ; corrigez ce fichier, il redémarre seul (docs/moniteur.md)",
+        "ses données sont intactes ; corrigez ce fichier, il redémarre seul (docs/depannage.md)",
     ),
     ("configuration|parameter|parsing|config :", "corrigez .env, puis « invoke up »"),
 )
@@ -120,7 +120,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
         if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
             text = (
                 f"{node} : les nouvelles connexions attendent un verrou, {why}. Attendez sa fin, "
-                "ou terminez ce processus (docs/moniteur.md)"
+                "ou terminez ce processus (docs/depannage.md)"
             )
             yield Problem(ProblemKind.STALLED, text, node)
         if why := health.get("refused", ""):
@@ -188,7 +188,7 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
         elif why := verdict.get("excluded", {}).get(node):
             text = (
                 f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "
-                "seul ; si cela dure, voyez son réseau et son disque (docs/centres.md)"
+                "seul ; si cela dure, voyez son réseau et son disque (docs/failover.md)"
             )
             yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
         elif node in verdict.get("behind", ()) and topology.sync_priority(node) and not has_standby:

@@ -87,7 +87,7 @@ def _unused_second_copy(status: Status) -> Iterator[Advice]:
             Urgency.NOW if is_alone else Urgency.LATER,
             f"{when} acquitte seul ses commits, alors que {unused[0]} le suit",
             "Ce réplica distant peut en être la seconde copie ; chaque commit attendrait le lien.",
-            "écrivez REMOTE_REPLICATION=secours dans .env, puis « invoke up » (docs/centres.md)",
+            "écrivez REMOTE_REPLICATION=secours dans .env, puis « invoke up » (docs/failover.md)",
         )
 
 

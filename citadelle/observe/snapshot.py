@@ -69,7 +69,7 @@ class Status:
     packages: date | None = None
     # The day of Debian testing's index, if it had expired when the images took packages from it.
     testing: date | None = None
-    # The primary that each standby's failover agent monitors (docs/succession.md).
+    # The primary that each standby's failover agent monitors (docs/failover.md).
     watched: dict[str, str] = field(default_factory=dict)
     # The unreachable machines, each with its message; their containers' state is unknown.
     silent: dict[str, str] = field(default_factory=dict)

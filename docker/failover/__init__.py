@@ -2,8 +2,8 @@
 
 A synchronous standby has every acknowledged write. When the primary neither serves nor renews its
 lease, the standby's agent takes the leader lock for its node, and Patroni does the rest.
-docs/succession.md explains why no write is lost; tests/unit/docker/failover/test_model.py searches
-for a counterexample.
+docs/contributing/failover.md explains why no write is lost;
+tests/unit/docker/failover/test_model.py searches for a counterexample.
 
 The agent uses Patroni's credentials and needs no other service. If it is killed, frozen or cut off
 from etcd, failover falls back to the expiry of Patroni's lease.

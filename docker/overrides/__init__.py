@@ -1,4 +1,4 @@
-"""Our patches to Patroni (docs/differences.md), each checked against the code that it replaces.
+"""Our patches to Patroni (docs/contributing/patches.md), checked against the code they replace.
 
 Patroni's api.py and dcs/etcd3.py end with an import of these modules, and the image's build imports
 both: it fails when a name is gone, or when the source of a function has changed. Read that change,

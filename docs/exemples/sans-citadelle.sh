@@ -1,5 +1,5 @@
 #!/bin/sh
-# Ouvre un dépôt de sauvegardes avec pgBackRest et PostgreSQL seuls (docs/differences.md).
+# Ouvre un dépôt de sauvegardes avec pgBackRest et PostgreSQL seuls (docs/restauration.md).
 #
 #     sans-citadelle.sh DÉPÔT DOSSIER_VIDE SAUVEGARDE TIMELINE < FICHIER_DE_BACKUP_KEY
 set -eu

@@ -1,4 +1,4 @@
-"""Test the exit path of docs/differences.md: a backup restores with Debian's packages alone."""
+"""Test the exit path of docs/restauration.md: a backup restores with Debian's packages alone."""
 
 from citadelle.backup import backups
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source

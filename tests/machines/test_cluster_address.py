@@ -220,7 +220,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
         BACK_SECONDS,
     )
     move_address(lab, served, holder)
-    # Since haproxy1 was frozen, pgbouncer1 has connections through srv3 (docs/centres.md).
+    # Since haproxy1 was frozen, pgbouncer1 has connections through srv3 (docs/failover.md).
     reload.reconnect(served)
     host = lab.hosts[holder]
     try:

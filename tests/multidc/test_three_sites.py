@@ -17,7 +17,7 @@ from tests.arena import raised
 from tests.laboratory import PG
 from tests.multidc._sites import Sites, answered_last, steady, wait_primary
 
-# This is the layout of docs/centres.md.
+# This is the layout of docs/failover.md.
 THREE = {
     "datacenters": ["dc1", "remote", "temoin"],
     "etcd1": {"datacenter": "dc1"},

@@ -2,7 +2,7 @@
 
 Revocation is not tested, because the cluster neither produces nor reads a revocation list. A stolen
 key is handled by the short life of certificates (CERT_DAYS) and by renewing a whole plane
-(docs/securite.md).
+(docs/limites.md).
 
 The names that the tunnel requires are tested in tests/haproxy/test_tunnel_peers.py, and etcd's in
 tests/etcd/test_minted.py and test_etcd_names.py.

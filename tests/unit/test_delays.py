@@ -1,4 +1,4 @@
-"""Test that the timers in docs/succession.md match the configurations, and its sums are right."""
+"""Test the timers of docs/contributing/failover.md against the configurations, and its sums."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from citadelle.model.topology.roles import Role
 from tests.laboratory import CONTAINERS
 from tests.unit.test_docs import table
 
-PAGE = ROOT / "docs" / "succession.md"
+PAGE = ROOT / "docs" / "contributing" / "failover.md"
 
 
 def _cluster() -> Topology:
@@ -61,12 +61,12 @@ SPELLED: dict[str, Callable[[str], str]] = {
     "PgBouncer": lambda name: _value(
         _file(Role.PGBOUNCER, "pgbouncer.ini"), rf"^{name} = ([\d.]+)$"
     ),
-    "noyau": lambda name: _value(COMPOSE, rf"net\.\w+\.{name}: (\d+)"),
+    "kernel": lambda name: _value(COMPOSE, rf"net\.\w+\.{name}: (\d+)"),
 }
 TIMERS = [
     (
         name.strip("`"),
-        value.split(" ")[0].replace(",", "."),
+        value.split(" ")[0],
         value.split(" ")[1],
         place.split(" ")[0],
     )
@@ -95,17 +95,17 @@ UNREACHABLE = seconds("silent_machine_seconds", "Patroni")
 ELECTION = seconds("election-timeout", "etcd")
 # These are the shortest and longest detection times, keyed by the page's text after the colon.
 DETECTION = {
-    "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
-    "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + POLL_SECONDS),
-    "sa machine ne répond plus": (UNREACHABLE, UNREACHABLE + POLL_SECONDS),
+    "Patroni sees the failure at its next cycle": (0.0, LOOP),
+    "nothing listens on the primary": (SILENCE / 2, SILENCE / 2 + POLL_SECONDS),
+    "its machine does not answer": (UNREACHABLE, UNREACHABLE + POLL_SECONDS),
     # The lease was renewed up to one loop before the failure.
-    "son bail n'est plus renouvelé depuis le délai long": (5 * SILENCE - LOOP, 5 * SILENCE),
+    "its lease has not been renewed for the long delay": (5 * SILENCE - LOOP, 5 * SILENCE),
     # An etcd member waits one to two election timeouts, by which time SILENCE has elapsed.
-    "etcd doit d'abord élire un leader": (ELECTION, 2 * ELECTION),
+    "etcd must first elect a leader": (ELECTION, 2 * ELECTION),
 }
 ROWS = [
     (fault, *row[1:])
-    for row in table(PAGE, "La somme, panne par panne")
+    for row in table(PAGE, "The sum for each fault")
     for fault in row[0].split(", ")
 ]
 
@@ -118,8 +118,8 @@ def test_primary_outlasts_an_election_of_etcd():
 
 
 def interval(cell: str) -> tuple[float, float]:
-    """Read « 0,3 à 1,5 », or a single number."""
-    numbers = [float(text.replace(",", ".")) for text in re.findall(r"\d+(?:,\d+)?", cell)]
+    """Read "0.3 to 1.5", or a single number."""
+    numbers = [float(text) for text in re.findall(r"\d+(?:\.\d+)?", cell)]
     return numbers[0], numbers[-1]
 
 
@@ -129,7 +129,7 @@ every_row = pytest.mark.parametrize("row", ROWS, ids=lambda row: str(row[0]))
 @every_row
 def test_total_is_the_sum_of_its_terms(row: tuple[str, ...]) -> None:
     """The bounds of the total are the sums of the terms' lower and upper bounds."""
-    terms = [interval(cell.partition(" : ")[0]) for cell in row[1:5]]
+    terms = [interval(cell.partition(": ")[0]) for cell in row[1:5]]
     total = tuple(round(sum(ends), 1) for ends in zip(*terms, strict=True))
 
     assert interval(row[5]) == total
@@ -138,7 +138,7 @@ def test_total_is_the_sum_of_its_terms(row: tuple[str, ...]) -> None:
 @every_row
 def test_terms_are_those_of_the_timers(row: tuple[str, ...]) -> None:
     """A change to a timer must also be made in the page's sums."""
-    span, _, words = row[1].partition(" : ")
+    span, _, words = row[1].partition(": ")
 
     assert interval(span) == DETECTION[words]
     assert interval(row[3]) == (0.0, seconds("downinter", "HAProxy"))

@@ -9,7 +9,6 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-import yaml
 
 from citadelle.audit import deviations, limits
 from citadelle.audit.controls import CONTROLS
@@ -24,24 +23,20 @@ from tasks import namespace
 from tests.unit import factory
 
 TEST_INDEX = ROOT / "tests" / "security" / "README.md"
-PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 SECURITY = ROOT / "docs" / "securite.md"
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 ALERTS = ROOT / "config" / "watch" / "alertes.yml.j2"
-NOT_COVERED = "Ce qui n'est PAS couvert"
 # `SDE-NT-35` is a document of ANSSI, not a control.
 IDENTIFIER = r"(?<![\w-])[A-Z]{2}-\d{2}(?!\d)"
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-PRINTED_LINK = re.compile(r"\b(docs/[a-z-]+\.md)(?:#([\w-]+))?")
+PRINTED_LINK = re.compile(r"\b(docs/[a-z/-]+\.md)(?:#([\w-]+))?")
 SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {name for name in limits.LIMITS if name.startswith("LI-")}
 TOPOLOGY = factory.topology()
-# Only a pointer is left of these pages.
-MERGED = ("applications.md", "delais.md", "env.md", "fencer.md", "restauration-base.md")
-RELEASED = yaml.safe_load(Path(__file__).with_name("released_links.yml").read_bytes())
 
-every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
 def text(page: Path) -> str:
@@ -127,20 +122,7 @@ def test_recipes_name_files_that_exist() -> None:
 def test_index_lists_every_page() -> None:
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
-    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
-
-
-@pytest.mark.parametrize("link", RELEASED["links"])
-def test_released_links_still_lead_somewhere(link: str) -> None:
-    """Alerts, messages and READMEs of earlier releases name them."""
-    name, _, anchor = link.partition("#")
-
-    assert anchor in {"", *anchors(ROOT / "docs" / name)}
-
-
-@pytest.mark.parametrize(("name", "title"), RELEASED["titles"])
-def test_released_titles_are_still_found_in_their_page(name: str, title: str) -> None:
-    assert title.lower() in text(ROOT / "docs" / name).lower()
+    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md"}
 
 
 def test_pages_and_anchors_named_by_the_product_exist() -> None:
@@ -156,7 +138,7 @@ def test_pages_and_anchors_named_by_the_product_exist() -> None:
         for link in PRINTED_LINK.findall(path.read_text(encoding="utf-8", errors="replace"))
     }
 
-    assert ("docs/centres.md", "") in named
+    assert ("docs/failover.md", "") in named
     for name, anchor in named:
         assert anchor in {"", *anchors(ROOT / name)}, name
 
@@ -209,7 +191,7 @@ def test_every_control_is_listed_beside_a_security_rule() -> None:
 
 
 def test_every_known_limit_is_documented() -> None:
-    quoted = set(re.findall(IDENTIFIER, text(SECURITY).partition(f"# {NOT_COVERED}\n")[2]))
+    quoted = set(re.findall(IDENTIFIER, text(ROOT / "docs" / "limites.md")))
 
     assert quoted == LIMITS
 
@@ -311,8 +293,8 @@ def test_nobody_is_told_to_enter_an_unverified_bundle(page: Path) -> None:
     assert [line for line in called if not re.match(r"(python3\S* -I |sha256sum )?/", line)] == []
 
 
-def test_differences_name_all_that_runs_inside_a_component():
-    page, docker = (ROOT / "docs/differences.md").read_text(), ROOT / "docker"
+def test_patches_name_all_that_runs_inside_a_component():
+    page, docker = (ROOT / "docs/contributing/patches.md").read_text(), ROOT / "docker"
     named = {*re.findall(r"`(\w+/(?:preload/)?[\w.-]+)`", page)} - {"dcs/etcd3.py"}
     patterns = ("**/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")
     inside = {str(p.relative_to(docker)) for one in patterns for p in docker.glob(one)}

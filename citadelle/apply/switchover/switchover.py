@@ -56,8 +56,9 @@ __all__ = [
 QUICK_SECONDS, CHECKPOINTS = 1.0, 4
 # Patroni answers when the switchover is over, within 20 s (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
-# The time that Patroni and then the load balancers need while clients wait (docs/succession.md).
-# With less of the pause left, clients would be resumed in the middle of the switchover.
+# The time that Patroni and then the load balancers need while clients wait
+# (docs/contributing/failover.md). With less of the pause left, clients would be resumed in the
+# middle of the switchover.
 NEEDED_SECONDS = 3.0
 # How many times a slow switchover renews the pause, each time at its midpoint (about 25 s in all).
 # Clients that were resumed between two primaries would only get errors.
@@ -200,7 +201,7 @@ def _await_returning_standby(cluster: Cluster, patroni: Patroni, leader: str) ->
     if not snapshot.returning_standby(cluster.topology, patroni.members()):
         return
     with ignoring(CitadelleError):  # a damaged node never becomes synchronous
-        # A standby that was set aside must first be well for a while (docs/centres.md).
+        # A standby that was set aside must first be well for a while (docs/failover.md).
         is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
         await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
 

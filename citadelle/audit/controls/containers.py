@@ -389,7 +389,7 @@ def _virtual_address(cluster: Cluster) -> Finding:
     good = (
         f"{topology.vip} sur {', '.join(machines)}, ports "
         f"{', '.join(map(str, vip.ports(topology)))} seuls ; {', '.join(names)} : réseau de la "
-        "machine, NET_ADMIN et NET_RAW, sans root ; VRRP sans authentification (docs/securite.md)"
+        "machine, NET_ADMIN et NET_RAW, sans root ; VRRP sans authentification (docs/limites.md)"
     )
     return conclude(found, good, inside_command(cluster, names[0], *argv))
 

@@ -1,4 +1,4 @@
-"""Controls on the cluster's known limitations (docs/securite.md).
+"""Controls on the cluster's known limitations (docs/limites.md).
 
 Each may fail in a default installation, for the reason that citadelle/audit/limits.py gives.
 """

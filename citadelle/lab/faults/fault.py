@@ -144,7 +144,7 @@ class Fault:
 
     Other fields say how the cluster must respond, and are None where either result is fine.
     ``promotes`` says whether a new timeline starts, ``succeeded`` whether a standby takes the
-    leader lock by fast failover (docs/succession.md), and ``min_gap_seconds`` is the shortest
+    leader lock by fast failover (docs/failover.md), and ``min_gap_seconds`` is the shortest
     expected write gap. With ``watched``, the probes must have reached the old primary during the
     fault; otherwise it is unknown whether it accepted writes. ``delay`` gives the seconds that the
     settings add to the failover, and so to the fault's duration and to its target. ``require``

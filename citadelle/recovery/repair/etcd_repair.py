@@ -52,7 +52,7 @@ def reclaim_space(cluster: Cluster, confirmed: Callable[[list[str]], None], step
         _compact(client, steps)
     if _over_half_quota(client):
         raise CitadelleError(
-            "etcd reste plein, sans doute de baux (docs/securite.md) : « invoke etcd.repair "
+            "etcd reste plein, sans doute de baux (docs/limites.md) : « invoke etcd.repair "
             "--reset » le refait à neuf."
         )
     with steps.step("Alarme levée, etcd écrit"):

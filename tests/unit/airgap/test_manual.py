@@ -42,9 +42,7 @@ def resolves(pages, page: Path, link: str) -> bool:
 def project(folder: Path, text: str) -> Path:
     """Return a project whose manual has an index and one page."""
     (folder / "docs").mkdir()
-    (folder / "docs/index.md").write_text(
-        "# Index\n\n## Partie\n\n### Groupe\n\n- [Page](page.md)\n"
-    )
+    (folder / "docs/index.md").write_text("# Index\n\n## Partie\n\n- [Page](page.md)\n")
     (folder / "docs/page.md").write_text(f"# Page\n\n{text}\n")
     return folder
 
@@ -78,15 +76,11 @@ def test_every_page_is_searched(pages, site):
     assert [link for link in found if not resolves(pages, site / manual.HOME, link)] == []
 
 
-def test_menu_shows_the_three_parts_and_every_page_of_the_index(pages, site):
+def test_menu_shows_the_parts_and_every_page_of_the_index(pages, site):
     menu = html.unescape(pages[site / manual.HOME].partition("<nav")[2])
     index = (ROOT / "docs/index.md").read_text(encoding="utf-8")
 
-    assert re.findall(r"<h2>(.+)</h2>", menu) == [
-        "Guide de l'exploitant",
-        "Référence",
-        "Conception, mesures et audit",
-    ]
+    assert re.findall(r"<h2>(.+)</h2>", menu) == re.findall(r"(?m)^## (.+)", index)
     assert re.findall(r'href="(.+)\.html"', menu) == re.findall(r"(?m)^- .+?\]\((.+?)\.md", index)
 
 

@@ -17,7 +17,7 @@ from tests.several import SEVERAL
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-# This is the layout of docs/centres.md, with one etcd in each of three sites.
+# This is the layout of docs/failover.md, with one etcd in each of three sites.
 THREE = {
     "datacenters": ["dc1", "dc2", "temoin"],
     "etcd2": {"datacenter": "dc2"},

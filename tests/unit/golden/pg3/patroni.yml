@@ -108,7 +108,7 @@ etcd3:
     # Un PostgreSQL mort n'est pas relancé sur place si un réplica synchrone peut prendre la suite.
     primary_start_timeout: 0
     # Secondes de silence d'un primaire après lesquelles son réplica synchrone lui succède, sans
-    # attendre la fin du bail (docs/succession.md) ; 0 : jamais. Lu par l'agent de failover de chaque pod.
+    # attendre la fin du bail (docs/failover.md) ; 0 : jamais. Lu par l'agent de failover de chaque pod.
     succession_seconds: 2
     # De même quand sa machine ne répond plus du tout : elle n'est peut-être que suspendue.
     silent_machine_seconds: 8
@@ -188,7 +188,7 @@ postgresql:
   use_unix_socket_repl: true
   # Rembobiner un ancien primaire au lieu de le recopier entièrement.
   use_pg_rewind: true
-  # Si le rembobinage échoue, Patroni ne détruit rien : le moniteur en décide (docs/reparation.md).
+  # Si le rembobinage échoue, Patroni ne détruit rien : le moniteur en décide (docs/failover.md).
   remove_data_directory_on_rewind_failure: false
   remove_data_directory_on_diverged_timelines: false
   # Aucune commande appelée lors des changements d'état : c'est une exécution de code à
@@ -363,7 +363,7 @@ postgresql:
 # --- Chien de garde ----------------------------------------------------------------------
 watchdog:
   # Le conteneur n'a pas /dev/watchdog, même sur un vrai serveur. Si Patroni est figé, le réplica
-  # synchrone est promu, et l'ancien primaire n'acquitte plus aucun commit (docs/succession.md).
+  # synchrone est promu, et l'ancien primaire n'acquitte plus aucun commit (docs/failover.md).
   mode: "off"
 
 # --- Rôle de ce nœud ---------------------------------------------------------------------

@@ -589,7 +589,7 @@ refuse_data() {
     volumes=$(env -u DOCKER_HOST "$1" volume ls --quiet --filter label=fr.citadelle.cluster) ||
         die 2 "$1 ne dit pas s'il a des données de Citadelle : démarrez-le, puis relancez."
     [[ -z $volumes ]] || die 2 "$1 a ici des données de Citadelle (${volumes%%$'\n'*}) : retirez" \
-        "d'abord les nœuds de cette machine (docs/podman.md)."
+        "d'abord les nœuds de cette machine (docs/serveurs.md)."
 }
 
 # Même désinstallé, ou rangé ailleurs.

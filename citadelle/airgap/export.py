@@ -219,7 +219,7 @@ def _next_steps(bundle: Bundle) -> Sequence[str]:
         *(f"  {digest(bundle.folder / name, 'sha256')}  {name}" for name in source.TOOLS),
         f"Date : {bundle.origin.moment}",
         "  Tout cela par un autre chemin que le bundle (voix, papier, messagerie signée).",
-        "De l'autre côté, sans entrer dans son dossier (docs/machines.md) :",
+        "De l'autre côté, sans entrer dans son dossier (docs/production.md) :",
         f"  CHEMIN/airgap-verify --empreinte {bundle.signer.fingerprint}",
         "  CHEMIN/airgap-install --vers DOSSIER --empreinte …",
         *([f"  Le manuel : CHEMIN/manual/{manual.HOME}"] if "manual" in bundle.sizes else []),

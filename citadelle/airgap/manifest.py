@@ -1,6 +1,6 @@
 """Write and sign MANIFEST.json, which lists every file of a bundle with its digest.
 
-Only this file is signed. docs/bundle.md documents its format; ``scripts/airgap-verify`` reads it.
+Only this file is signed. docs/airgap.md documents its format; ``scripts/airgap-verify`` reads it.
 """
 
 from __future__ import annotations

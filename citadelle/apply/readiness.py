@@ -216,6 +216,6 @@ def wait_vip(cluster: Cluster, steps: Steps) -> None:
                 return str(error).strip().splitlines()[0]
         return None
 
-    advice = "Ce poste doit la joindre comme une application : voir docs/adresse-unique.md."
+    advice = "Ce poste doit la joindre comme une application : voir docs/adresse-virtuelle.md."
     with steps.step(f"Écriture par l'adresse virtuelle {topology.vip}"):
         wait_until(missing, "Adresse virtuelle", VIP_SECONDS, advice)

@@ -223,7 +223,7 @@ def require(topology: Topology) -> None:
         raise CitadelleError(
             f"{reason}\nLa machine de {topology.backup[0]} ne répond pas, et cette commande a "
             "besoin de son dépôt. Relancez à son retour, ou reprenez le dépôt de sa copie sur une "
-            "autre machine (docs/machines.md#perte-dune-machine)."
+            "autre machine (docs/maintenance.md)."
         )
     node = topology.backup[0]
     if not topology.is_present(node):

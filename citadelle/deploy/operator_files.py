@@ -107,7 +107,7 @@ def check_timer_ssh_key(cluster: Cluster, key: Path | None) -> str | None:
             return None
         return (
             "Le timer n'a ni votre agent SSH ni votre phrase de passe : donnez-lui sa propre clé "
-            "par --ssh-key FICHIER (docs/machines.md#6-renouveler-les-certificats)."
+            "par --ssh-key FICHIER (docs/production.md#6-renouveler-les-certificats)."
         )
     _check_key_path("--ssh-key", key, cluster.home)
     try:

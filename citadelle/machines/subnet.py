@@ -215,6 +215,6 @@ def _is_deployed(cluster: Cluster, machines: Iterable[Machine]) -> bool:
 
 def _advice(proposal: IPv4Network | None, *, deployed: bool) -> str:
     if proposal is None:
-        return "faites réserver une plage par votre équipe réseau (docs/environnement.md)"
+        return "faites réserver une plage par votre équipe réseau (docs/serveurs.md)"
     outage = ", puis « invoke up », qui coupera le service" if deployed else ""
-    return f"écrivez par exemple SUBNET={proposal} dans .env{outage} (docs/environnement.md)"
+    return f"écrivez par exemple SUBNET={proposal} dans .env{outage} (docs/serveurs.md)"

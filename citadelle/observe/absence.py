@@ -107,7 +107,7 @@ def require_present(topology: Topology, node: str) -> None:
     if reason := topology.absence.silent.get(topology.machine(node).name):
         raise CitadelleError(
             f"{reason}\n{node} est sur cette machine, et rien n'a été touché. Relancez à son "
-            "retour, ou remplacez-la (docs/machines.md#perte-dune-machine)."
+            "retour, ou remplacez-la (docs/maintenance.md)."
         )
 
 

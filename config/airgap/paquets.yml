@@ -9,7 +9,7 @@
 # Entre accolades : {pg} (17), {el}, {arch}.
 #
 # Citadelle n'emploie que les rôles « poste », « docker » ou « podman », et « systeme ». Ceux de
-# « postgresql » à « sauvegarde » installent les composants sans conteneurs (docs/bundle.md).
+# « postgresql » à « sauvegarde » installent les composants sans conteneurs (docs/airgap.md).
 roles:
   poste:
     # Le poste d'exploitation pilote Docker comme Podman par le client docker et par Compose.
@@ -64,7 +64,7 @@ roles:
     - pgbackrest
 
   podman:
-    # Un serveur dont Podman est le moteur (docs/podman.md) ; celui d'EL 8 est trop ancien.
+    # Un serveur dont Podman est le moteur (docs/serveurs.md) ; celui d'EL 8 est trop ancien.
     # Il apporte catatonit.
     - {paquet: podman, el: [9, 10]}
     - {paquet: container-selinux, el: [9, 10]}

@@ -99,7 +99,7 @@ def write_machines(cluster: Cluster, text: str) -> Cluster:
 
 
 def install(lab: Laboratory, *names: str) -> None:
-    """Prepare new servers, as docs/machines.md says."""
+    """Prepare new servers, as docs/production.md says."""
     for name in names:
         lab.hosts[name].sh(f"usermod -aG docker {ACCOUNT}")
         tunnel.close(lab.machine(name))

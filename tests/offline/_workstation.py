@@ -1,4 +1,4 @@
-"""Play an operator who types the commands of docs/machines.md on a test server, as root."""
+"""Play an operator who types the commands of docs/production.md on a test server, as root."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from citadelle.base.workspace import ROOT
 from tests.machines._server import Server
 
-PAGE = ROOT / "docs" / "machines.md"
+PAGE = ROOT / "docs" / "production.md"
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 KEY_PASSPHRASE = "la phrase de la clé SSH"
 # OpenSSH asks this program what it would ask on a terminal.

@@ -1,4 +1,4 @@
-"""Follow docs/machines.md, from a bundle to a cluster on three servers that have no Internet.
+"""Follow docs/production.md, from a bundle to a cluster on three servers that have no Internet.
 
 A fourth test server is the workstation. The page's blocks are played as they stand; what it asks
 in prose is done here, as a site's administrator would.

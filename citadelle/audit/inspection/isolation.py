@@ -256,7 +256,7 @@ def check_egress(cluster: Cluster) -> Finding:
     topology = cluster.topology
     rows = [row for row in expected_containers(topology) if row.networks - {OUTGOING}]
     if topology.several:
-        # The load balancers have no filter on several machines (docs/machines.md).
+        # The load balancers have no filter on several machines (docs/production.md).
         names = [row.name for row in rows if kind_of(row.name) != "haproxy"]
         machines = dict.fromkeys(topology.container(name).machine for name in names)
         targets = {machine: server_target(topology, machine) for machine in machines}

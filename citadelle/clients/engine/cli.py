@@ -149,7 +149,7 @@ def failure(what: str, output: bytes) -> CitadelleError:
     tail = urls.without_credentials(tail)
     if disk := unmounted(tail):
         return UnmountedDiskError(
-            f"docker {what} a échoué : {disk} : le disque n'est pas monté (docs/disques.md)."
+            f"docker {what} a échoué : {disk} : le disque n'est pas monté (docs/serveurs.md)."
         )
     if what.startswith(("run", "create", "compose")) and (found := NO_IMAGE.search(tail)):
         return CitadelleError(f"L'image {found[1] or found[2]} manque : lancez « invoke up ».")

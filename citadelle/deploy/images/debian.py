@@ -125,7 +125,7 @@ def _image_sources(settings: Settings) -> list[str]:
         f"{subject} porte un compte, dont le mot de passe resterait dans les images et les "
         "bundles. Donnez une adresse sans compte par « invoke secrets.set DEBIAN_MIRROR », puis "
         "relancez : celle d'un miroir que ce poste lit librement, ou d'un relais qui s'authentifie "
-        "à sa place (docs/bundle.md, « Miroir de l'entreprise »)."
+        "à sa place (docs/airgap.md, « Miroir de l'entreprise »)."
     )
 
 

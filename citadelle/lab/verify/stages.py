@@ -55,7 +55,7 @@ PAGES = {
     "docs/compatibilite.md": ("clients",),
     "docs/connexion.md": ("clients",),
     "docs/deux-centres.md": ("chaos",),
-    "docs/machines.md": ("airgap",),
+    "docs/production.md": ("airgap",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),
     "docs/urgence.md": ("chaos",),

@@ -341,7 +341,9 @@ def _virtual_address_errors(topology: Topology) -> Iterator[str]:
     start = f".env : VIRTUAL_ADDRESS = {wanted}"
     known = {machine.address: machine.name for machine in topology.machines if machine.address}
     if not topology.several:
-        yield f"{start} demande plusieurs machines (docs/machines.md) ; sur une seule, BIND_ADDRESS"
+        yield (
+            f"{start} demande plusieurs machines (docs/production.md) ; sur une seule, BIND_ADDRESS"
+        )
     elif topology.vip in known:
         yield f"{start} est l'adresse de {known[topology.vip]} : prenez-en une libre"
     elif wanted.ip in topology.settings.subnet:

@@ -43,7 +43,7 @@ def test_build_warns_once_about_an_untested_version(tmp_path, monkeypatch, capsy
 
 
 def test_manual_states_the_ranges():
-    page = (ROOT / "docs" / "mises-a-jour.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "installation.md").read_text(encoding="utf-8")
 
     for name, oldest, last in freshness.TESTED_RANGES.values():
-        assert f"{name} {oldest} à {last}.x" in page
+        assert f"| {name} | {oldest} à {last}.x |" in page

@@ -77,7 +77,9 @@ def test_example_names_each_version():
 
 
 def test_manual_has_the_table():
-    assert matches_in(r"^\| (\d+) \| Debian (\w+) \| (\S+) \|", "docs/mises-a-jour.md") == {
-        (number, "13" if number == DEBIAN else "testing", f"{number}.{major.fixed}")
+    row = r"^\| PostgreSQL (\d+) \| (\S+) au moins \| Debian (\w+) \|"
+
+    assert matches_in(row, "docs/installation.md") == {
+        (number, f"{number}.{major.fixed}", "13" if number == DEBIAN else "testing")
         for number, major in MAJORS.items()
     }

@@ -92,7 +92,7 @@ def _require_own_disk(context: FaultContext) -> None:
     if device(context.primary, data_volumes.DATA) in shared:
         raise CitadelleError(
             f"Rien n'a été provoqué : les données de {context.primary} n'ont pas un système de "
-            "fichiers à elles seules. Déclarez-en un dans machines.yml (docs/disques.md)."
+            "fichiers à elles seules. Déclarez-en un dans machines.yml (docs/serveurs.md)."
         )
     if not context.cluster.settings.succession_seconds:
         raise CitadelleError(

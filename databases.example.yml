@@ -79,7 +79,7 @@ roles:
     login: oui
     # Laisse entrer dans template1, où des logiciels lisent la liste des bases.
     list_databases: non
-    # Son mot de passe est celui de l'annuaire (LDAP_ADDRESS, docs/personnes.md) ; sur un groupe, vaut pour ses membres.
+    # Son mot de passe est celui de l'annuaire (LDAP_ADDRESS, docs/bases.md) ; sur un groupe, vaut pour ses membres.
     ldap: non
     # Surveille, arrête des sessions et entretient toutes les bases, sans lire leurs tables ; de même sur un groupe.
     dba: non

@@ -83,7 +83,7 @@ def confirm(cluster: Cluster, plan: Plan) -> None:
                 return f"depuis {node}, {problem}"
         return None
 
-    advice = "Tout est appliqué, mais les rôles « ldap: oui » n'entrent pas : docs/personnes.md."
+    advice = "Tout est appliqué, mais les rôles « ldap: oui » n'entrent pas : docs/bases.md."
     wait_until(missing, "Annuaire", RELAY_SECONDS, advice)
 
 

@@ -15,7 +15,6 @@ pytestmark = pytest.mark.essential
 
 @pytest.mark.parametrize("one", _differences.known(), ids=lambda one: f"{one.entrance}-{one.work}")
 def test_difference_is_documented(one: Difference) -> None:
-    pages = (ROOT / "docs" / "connexion.md", ROOT / "docs" / "compatibilite.md")
-    text = " ".join(page.read_text(encoding="utf-8") for page in pages)
+    text = (ROOT / "docs" / "connexion.md").read_text(encoding="utf-8")
 
     assert one.told in re.sub(r"\s+", " ", text)

@@ -64,7 +64,7 @@ def test_package_in_use_is_not_removed(site, owner):
 
 
 def test_job_makes_partitions_on_the_next_primary_too(site, owner):
-    """pg_cron calls pg_partman, as docs/extensions.md advises."""
+    """pg_cron calls pg_partman, as docs/bases.md advises."""
     owner("CREATE TABLE actes (n int NOT NULL) PARTITION BY RANGE (n)")
     owner("SELECT create_parent('public.actes', 'n', '10')")
     owner("SELECT cron.schedule('partitions', '2 seconds', 'CALL run_maintenance_proc()')")

@@ -213,7 +213,7 @@ def _begin_in_turn(found: Import, source: str, password: str) -> Import:
     warn(
         f"« {name} » attend son tour, car ces bases occupent les processus de réplication : "
         f"{others}. Finissez l'une d'elles (--finish), ou ajoutez des processus "
-        "(docs/import.md#migrer-plus-de-trois-bases)."
+        "(docs/migration.md#migrer-plus-de-trois-bases)."
     )
     answered = time.monotonic()
     while True:

@@ -122,7 +122,7 @@ class Import:
             for table in filled.splitlines()
         ]
         if found.blocking:
-            head = "L'import n'est pas commencé, car il n'aboutirait pas (docs/import.md) :"
+            head = "L'import n'est pas commencé, car il n'aboutirait pas (docs/migration.md) :"
             raise CitadelleError("\n  ".join((head, *obstacles.abridged(found.blocking))))
         return obstacles.abridged(found.risks)
 
@@ -282,8 +282,8 @@ class Import:
             return
         head = (
             f"« {self.database} » n'a pas le contenu de l'ancien serveur, qui reste la référence, "
-            "et le suit toujours. Recopiez ces tables (docs/import.md#si-une-table-diffère), puis "
-            "relancez cette commande :"
+            "et le suit toujours. Recopiez ces tables (docs/migration.md#si-une-table-diffère), "
+            "puis relancez cette commande :"
         )
         lines = (head, *obstacles.abridged(unequal), *self.current_obstacles())
         raise CitadelleError("\n  ".join(lines))

@@ -22,7 +22,7 @@ KEPT_TABLES = (
 SUBSTITUTE = (
     "substitute est refusée, car elle laisse retrouver de vraies valeurs. Écrivez à sa place les "
     f"règles suivantes. Le domaine {advice.SHARED_DOMAIN} garde les jointures : si une colonne ne "
-    "se joint à aucune autre, label ou key seul la cache mieux (docs/masque.md)."
+    "se joint à aucune autre, label ou key seul la cache mieux (docs/recette.md)."
 )
 
 
@@ -134,7 +134,7 @@ def _shifted_schedules(plan: Plan) -> Iterator[str]:
                 remedy += f", ou écrivez {by_resource}, intended: true}}"
             yield (
                 f"{field.name} : la contrainte {constraint.name} risque d'être violée, car chaque "
-                f"personne a son propre décalage. {remedy} (docs/masque.md#les-plannings)."
+                f"personne a son propre décalage. {remedy} (docs/recette.md#les-dates)."
             )
 
 

@@ -21,7 +21,7 @@ from citadelle.databases.masking.suggestions import Suggestions, spelled
 from citadelle.databases.masking.tables import Name, Table, shown
 
 HEADER = """\
-# Masque de « invoke db.dump --mask » (docs/masque.md). Remplacez chaque todo par une règle, ou relisez
+# Masque de « invoke db.dump --mask » (docs/recette.md). Remplacez chaque todo par une règle, ou relisez
 # les règles proposées, puis acceptez-les par « invoke db.mask BASE --accept TABLE ».
 #   keep                 la valeur est gardée
 #   empty                elle devient NULL, ou vide si la colonne est NOT NULL

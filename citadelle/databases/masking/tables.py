@@ -200,7 +200,7 @@ def read(source: Source) -> list[Table]:
     if any(one.name[0] == CHUNKS and one.name[1].endswith("_chunk") for one in found):
         raise CitadelleError(
             f"« {source.database} » a des hypertables de TimescaleDB, qu'un masque ne sait pas "
-            "réécrire (docs/masque.md)."
+            "réécrire (docs/recette.md)."
         )
     return found
 

@@ -52,7 +52,6 @@ NESTED = {
 }
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
-    "docs/compatibilite.md": ("clients",),
     "docs/connexion.md": ("clients",),
     "docs/deux-centres.md": ("chaos",),
     "docs/production.md": ("airgap",),

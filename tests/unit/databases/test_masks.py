@@ -202,7 +202,7 @@ def test_a_table_on_one_line_is_left_for_the_operator_to_complete():
 
 
 def test_the_manuals_example_is_valid():
-    page = (ROOT / "docs/masque.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/recette.md").read_text(encoding="utf-8")
 
     assert len(parse(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]).entries) == 5
 

@@ -2,7 +2,7 @@
 # « invoke plan » montre ce qu'il change, « invoke up » l'applique. Aucun secret ici : « invoke db.password NOM »
 # donne un mot de passe. Retirer une ligne ferme l'accès et n'efface jamais de données. Toute clé est facultative.
 
-# Les clés publiques, age ou SSH, qui ouvrent les archives (docs/archives.md) : une par ligne, précédée d'un tiret.
+# Les clés publiques, age ou SSH, qui ouvrent les archives (docs/sauvegardes.md) : une par ligne, précédée d'un tiret.
 archive_recipients:
 
 databases:
@@ -23,7 +23,7 @@ databases:
     settings:
       work_mem: 32MB
       search_path: public, recherche
-    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute connexion (docs/ecarts.md).
+    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute connexion (docs/changements.md).
     access: read-write
     # Connexions simultanées à cette base, au plus, celles des PgBouncer comprises.
     connection_limit: 100

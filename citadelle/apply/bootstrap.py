@@ -152,7 +152,7 @@ def _require_all_data(cluster: Cluster) -> None:
         raise refusals.error(
             cluster.topology,
             "un etcd vide ne peut pas choisir de primaire : relancez à leur retour, ou remplacez "
-            "leur machine (docs/maintenance.md)",
+            "leur machine (docs/maintenance.md#remplacer-un-serveur-perdu)",
         )
 
 

@@ -142,7 +142,7 @@ def needs_people(cluster: Cluster) -> Iterator[tuple[str, str]]:
 
 def _known_files(home: Home) -> Iterator[tuple[str, str]]:
     if any(home.pki.glob("site-*/wanted.crt")):
-        yield "Les clés que le site a signées", "docs/autorite.md, puis faites-les révoquer"
+        yield "Les clés que le site a signées", "docs/certificats.md, puis faites-les révoquer"
     for path in private_files.every(home):
         name = str(path.relative_to(home.path))
         if path.parent == home.mirror:

@@ -58,7 +58,7 @@ def _refusal(cluster: Cluster) -> CitadelleError:
     if cluster.topology.backup:
         lines.append(
             "Pour le restaurer : « invoke backup.fetch » si son dépôt est perdu aussi, puis "
-            "« invoke restore --to dernier » (docs/sauvegardes.md#perte-totale)."
+            "« invoke restore --to dernier » (docs/deux-centres.md)."
         )
     lines.append(
         "Pour repartir de rien : « invoke destroy », qui supprime aussi les sauvegardes du dépôt, "

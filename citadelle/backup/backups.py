@@ -193,7 +193,7 @@ def damage_warnings(repository: Repository) -> Iterator[str]:
     for name in repository.damaged_histories:
         yield (
             f"l'historique de timeline {name} est illisible dans les archives : voir "
-            "docs/depot.md, « Réparer le dépôt »"
+            "docs/sauvegardes.md, « Réparer le dépôt »"
         )
     if repository.unexplained:
         yield f"pgbackrest verify trouve une erreur au dépôt, sans nommer de sauvegarde{advice}"
@@ -223,7 +223,7 @@ def require(topology: Topology) -> None:
         raise CitadelleError(
             f"{reason}\nLa machine de {topology.backup[0]} ne répond pas, et cette commande a "
             "besoin de son dépôt. Relancez à son retour, ou reprenez le dépôt de sa copie sur une "
-            "autre machine (docs/maintenance.md)."
+            "autre machine (docs/maintenance.md#remplacer-un-serveur-perdu)."
         )
     node = topology.backup[0]
     if not topology.is_present(node):

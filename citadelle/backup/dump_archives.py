@@ -61,7 +61,7 @@ def damage_warnings(repository: Repository) -> Iterator[str]:
             yield (
                 f"l'{_named(archive)} est abîmée ({archive['damage']}) : "
                 f"« invoke backup.fetch --repair » reprend {folder} "
-                "d'une copie SFTP ou S3 ; sans copie, voir docs/archives.md"
+                "d'une copie SFTP ou S3 ; sans copie, voir docs/sauvegardes.md"
             )
 
 

@@ -181,7 +181,7 @@ def refuse_filled(source: Source) -> None:
             "même celles de la copie : « invoke down », « docker rm » du conteneur "
             f"{source.cluster.name}_garde-…, puis « docker volume rm "
             f"{' '.join(source.volumes.values())} ». Ces volumes portent aussi les archives "
-            "mensuelles et annuelles : copiez-les d'abord (docs/archives.md). Pour ne reprendre "
+            "mensuelles et annuelles : copiez-les d'abord (docs/sauvegardes.md). Pour ne reprendre "
             "que ce qui manque ou est abîmé : « invoke backup.fetch --repair »."
         )
 

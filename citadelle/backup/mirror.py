@@ -57,7 +57,7 @@ def _differences(kind: str, copy: CopyStatus) -> Iterator[str]:
     if suspects := copy.get("suspects"):
         yield (
             f"le dépôt et {name} diffèrent sur {_first(suspects)} : « invoke backup.verify » dit "
-            "si le dépôt est abîmé (docs/sauvegardes.md, « Un fichier abîmé ou perdu »)"
+            "si le dépôt est abîmé (docs/sauvegardes.md, « Réparer le dépôt »)"
         )
     yield from _damaged_info(kind, copy)
 

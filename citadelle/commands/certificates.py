@@ -157,7 +157,7 @@ def certs_request(
 ) -> None:
     """Écrire les demandes de signature pour l'autorité du site.
 
-    Rien ne change dans le cluster, et les clés restent dans build/pki. Voir docs/autorite.md.
+    Rien ne change dans le cluster, et les clés restent dans build/pki. Voir docs/certificats.md.
     """
     from citadelle.pki.site import csr, folder
 

@@ -31,7 +31,7 @@ THRESHOLD = "log_min_duration_statement"
 NO_THRESHOLD = (
     f"{THRESHOLD} est désactivé : les requêtes lentes ne vont pas au journal, sauf dans une base "
     f"qui le règle elle-même. Ajoutez « {THRESHOLD}=500ms » à PG_SETTINGS (.env), puis "
-    "« invoke up » ; leur texte y sera alors écrit, valeurs comprises (docs/diagnostic.md)."
+    "« invoke up » ; leur texte y sera alors écrit, valeurs comprises (docs/supervision.md)."
 )
 NO_JOURNAL = (
     "Les journaux de PgBouncer, de HAProxy, d'etcd et de Patroni ne sont pas encore gardés : "

@@ -138,7 +138,7 @@ def _moved(cluster: Cluster) -> Iterator[str]:
             yield refusal(
                 cluster.topology.inventory.node(node).line,
                 f"{node} a ses données sur {there.name} : remettez-l'y ; si {there.name} ne sert "
-                "plus, arrêtez-la et retirez-la du fichier (docs/remplacement.md)",
+                "plus, arrêtez-la et retirez-la du fichier (docs/maintenance.md)",
             )
 
 

@@ -74,6 +74,6 @@ class Drift:
         return f"{undo} ; databases.yml ne peut pas le déclarer"
 
     def as_json(self) -> dict[str, Any]:
-        """Return the stable interface documented in docs/ecarts.md."""
+        """Return the stable interface documented in docs/scripts.md."""
         keys = ("kind", "name", "attribute", "found", "declared", "effect", "repair")
         return {key: getattr(self, key) for key in keys} | {"declare": self.declare or None}

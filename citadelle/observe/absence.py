@@ -81,7 +81,7 @@ def stopped_services(topology: Topology, silent: Collection[str]) -> Iterator[st
     def move(node: str) -> str:
         return (
             f"Si {topology.machine(node).name} ne revient pas bientôt, donnez {node} à un autre "
-            "serveur dans machines.yml, puis « invoke certs up » (docs/remplacement.md)."
+            "serveur dans machines.yml, puis « invoke certs up » (docs/maintenance.md)."
         )
 
     for node in filter(is_lost, topology.backup):
@@ -107,7 +107,7 @@ def require_present(topology: Topology, node: str) -> None:
     if reason := topology.absence.silent.get(topology.machine(node).name):
         raise CitadelleError(
             f"{reason}\n{node} est sur cette machine, et rien n'a été touché. Relancez à son "
-            "retour, ou remplacez-la (docs/maintenance.md)."
+            "retour, ou remplacez-la (docs/maintenance.md#remplacer-un-serveur-perdu)."
         )
 
 

@@ -138,7 +138,7 @@ def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
 
     assert problems(replaced) is None
     assert pgbackrest.state(replaced.topology)["backups"]
-    # docs/remplacement.md requires this: with its old disks, the server would return as a second
+    # docs/maintenance.md requires this: with its old disks, the server would return as a second
     # pg3.
     reinstall(lab, lost.name)
 

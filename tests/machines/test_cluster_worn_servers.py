@@ -1,4 +1,4 @@
-"""Replace two live servers under writes, as docs/remplacement.md says.
+"""Replace two live servers under writes, as docs/maintenance.md says.
 
 It runs after the other tests of the cluster, since it leaves its nodes on other servers.
 """

@@ -81,7 +81,7 @@ def _answers(cluster: Cluster, leader: str, orders: str, *questions: str) -> set
 
 @pytest.mark.parametrize("orders", ORDINARY.values(), ids=ORDINARY)
 def test_ordinary_use_is_conforming(cluster: Cluster, leader: str, orders: str) -> None:
-    """Following docs/connexion.md and docs/exploitation.md must not change the audit's result."""
+    """Following docs/connexion.md and docs/changements.md must not change the audit's result."""
     assert _answers(cluster, leader, orders, *QUESTIONS) == _answers(
         cluster, leader, "", *QUESTIONS
     )

@@ -83,7 +83,7 @@ def test_listing_names_the_blocker(cluster: Cluster, leader: str) -> None:
 
 
 def test_top_ends_the_blocker(cluster: Cluster, leader: str) -> None:
-    """The test types the keys of docs/diagnostic.md. Polling stays out of the audit trail."""
+    """The test types the keys of docs/supervision.md. Polling stays out of the audit trail."""
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(theirs, (40, 250))
     argv = [*INVOKE, "top", "--base", cluster.settings.app_database]

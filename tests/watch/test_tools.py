@@ -47,7 +47,7 @@ def test_silence_is_no_good_news(cluster: Cluster) -> None:
 
 
 def test_another_prometheus_gets_everything(prometheus: Prometheus) -> None:
-    """The request is the one that docs/outils-de-supervision.md gives."""
+    """The request is the one that docs/supervision.md gives."""
     text = prometheus.ask("/federate?match[]=%7B__name__%21%3D%22%22%7D").text
 
     assert 'patroni_primary{datacentre="' in text

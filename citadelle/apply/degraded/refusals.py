@@ -52,7 +52,7 @@ def _unsafe_change(cluster: Cluster, plan: Plan) -> str:
             return (
                 f"{node} ne peut pas être installé là où machines.yml le place : choisissez une "
                 "machine en service, ou remplacez toutes celles qui manquent "
-                "(docs/maintenance.md)"
+                "(docs/maintenance.md#remplacer-un-serveur-perdu)"
             )
     if new := {*topology.present(cluster.etcd)} - preflight.nodes_with_data(cluster):
         return f"{min(new)} n'entre pas dans etcd : retirez sa ligne de machines.yml"

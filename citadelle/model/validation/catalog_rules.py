@@ -142,7 +142,7 @@ def _archives(topology: Topology) -> Iterator[str]:
     if first := next((one for one in catalog.databases if any(one.archives or ())), None):
         needs = f"les archives de « {first.name} » demandent"
         if not catalog.archive_recipients:
-            text = "une clé publique sous « archive_recipients: » (docs/archives.md)"
+            text = "une clé publique sous « archive_recipients: » (docs/sauvegardes.md)"
             yield refusal(first.line, f"{needs} {text}")
         if not topology.backup:
             yield refusal(first.line, f"{needs} un dépôt de sauvegardes (backup1, machines.yml)")

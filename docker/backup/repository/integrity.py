@@ -154,7 +154,7 @@ def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
         if truncated := stored(CHECKED).get("wal"):
             raise OSError(
                 f"le segment {Path(truncated[0]).name[:24]} est tronqué, et arrête pgBackRest : "
-                "« invoke backup.fetch --repair », ou sans copie, retirez-le (docs/depot.md)"
+                "« invoke backup.fetch --repair », ou sans copie, retirez-le (docs/sauvegardes.md)"
             )
         raise OSError(output)
     return findings(output)

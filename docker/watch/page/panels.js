@@ -49,7 +49,7 @@ export function showAlerts(alerts) {
   fill($("alertes"), alerts?.length ? alerts.map(alertItem) : [none]);
 }
 
-const BACKUPS = { full: "Complète", diff: "Différentielle", incr: "Incrémentielle" };
+const BACKUPS = { full: "Complète", diff: "Différentielle", incr: "Incrémentale" };
 
 export function showBackups({ nodes, backups, archived, drilled }, now) {
   const silent = !nodes.some(({ kind, answers }) => kind === "backup" && answers);

@@ -58,7 +58,7 @@ def _refusal(cluster: Cluster) -> CitadelleError:
     if cluster.topology.backup:
         lines.append(
             "Pour le restaurer : « invoke backup.fetch » si son dépôt est perdu aussi, puis "
-            "« invoke restore --to dernier » (docs/deux-centres.md)."
+            "« invoke restore --to dernier » (docs/pra.md#perte-totale)."
         )
     lines.append(
         "Pour repartir de rien : « invoke destroy », qui supprime aussi les sauvegardes du dépôt, "

@@ -172,7 +172,7 @@ def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator
         if node in topology.pg:
             text = (
                 f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)}) : "
-                f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/reparation.md)"
+                f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/depannage.md)"
             )
             yield Problem(ProblemKind.DAMAGED, text, node)
 

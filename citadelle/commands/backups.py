@@ -330,7 +330,7 @@ def vault_import(_c: Context, file: str) -> None:
                 console.print(LOST_KEY, soft_wrap=True)
         console.print(
             f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up », ou "
-            "docs/deux-centres.md si les données sont perdues aussi."
+            "docs/pra.md#perte-totale si les données sont perdues aussi."
         )
 
 

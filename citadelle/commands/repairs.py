@@ -1,4 +1,4 @@
-"""The tasks for failures that the cluster does not repair by itself (docs/reparation.md)."""
+"""The tasks for failures that the cluster does not repair by itself (docs/depannage.md)."""
 
 from __future__ import annotations
 

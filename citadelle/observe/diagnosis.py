@@ -135,7 +135,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
             # The monitor copies the node itself once it has evidence against the data.
             text = (
                 f"{node} ne se répare pas seul : {why}. La cause levée, il reprend "
-                "(docs/reparation.md)"
+                "(docs/depannage.md)"
             )
             yield Problem(ProblemKind.DAMAGED, text, node)
         if keys.damaged(node):
@@ -143,7 +143,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
             text = (
                 f"{node} a des pages abîmées (sommes de contrôle fausses : "
                 f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
-                f"« invoke node.rebuild {node} » (docs/reparation.md)"
+                f"« invoke node.rebuild {node} » (docs/depannage.md)"
             )
             yield Problem(ProblemKind.DAMAGED, text, node)
 
@@ -176,13 +176,13 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
         if node in verdict.get("replaced", ()):
             text = (
                 f"{node} laisse la place de réplica synchrone à un nœud sain, car il a des pages "
-                f"abîmées : « invoke node.rebuild {node} » (docs/reparation.md)"
+                f"abîmées : « invoke node.rebuild {node} » (docs/depannage.md)"
             )
             yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
         elif node in verdict.get("nofailover", ()):
             text = (
                 f"{node} reste synchrone, mais un nœud sain serait promu avant lui, car il a des "
-                f"pages abîmées : « invoke node.rebuild {node} » (docs/reparation.md)"
+                f"pages abîmées : « invoke node.rebuild {node} » (docs/depannage.md)"
             )
             yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
         elif why := verdict.get("excluded", {}).get(node):
@@ -272,7 +272,7 @@ def lost_site_advice(topology: Topology, name: str, leader: str | None, *, quoru
     command = "dr.promote" if preferred and not quorum else "failover"
     return (
         f"{seen}, et personne n'écrit. S'il est perdu, « invoke {command} --plan » dit ce que "
-        "coûterait de s'en passer ; sinon, rallumez-le (docs/deux-centres.md)"
+        "coûterait de s'en passer ; sinon, rallumez-le (docs/pra.md)"
     )
 
 
@@ -295,7 +295,7 @@ def quarantined(topology: Topology, keys: Keys) -> Iterator[Problem]:
         else:
             text = (
                 f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
-                f"écritures que le primaire n'a pas (docs/reparation.md). « invoke node.rebuild "
+                f"écritures que le primaire n'a pas (docs/depannage.md). « invoke node.rebuild "
                 f"{node} » les efface et le remet en service"
             )
         yield Problem(ProblemKind.QUARANTINE, text, node)

@@ -253,7 +253,7 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrain
 
 def rows_of_the_kept_copy(arena: Cluster, node: str) -> str:
     """Open the copy with the commands of the manual, and return its rows."""
-    page = (ROOT / "docs/deux-centres.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/pra.md").read_text(encoding="utf-8")
     choose, start, _, stop = re.findall(r"^pg1\$ (.+)$", page, re.MULTILINE)
     s = arena.settings
     query = f"psql -XAt -h /tmp -p {s.pg_port} -U {s.postgres_user} -d {s.app_database}"

@@ -53,7 +53,7 @@ NESTED = {
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
     "docs/connexion.md": ("clients",),
-    "docs/deux-centres.md": ("chaos",),
+    "docs/pra.md": ("chaos",),
     "docs/production.md": ("airgap",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),

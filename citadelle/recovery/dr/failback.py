@@ -154,7 +154,7 @@ def _keep_lost_commits(
     for place in abandoned.keep(cluster, steps, takeover, nodes):
         console.print(
             f"  Les données d'avant sont dans {place}, jusqu'à « invoke disks.forget » "
-            "(docs/deux-centres.md)."
+            "(docs/pra.md)."
         )
     abandoned.release(cluster, held)
 
@@ -183,7 +183,7 @@ def _require_reachable(cluster: Cluster) -> None:
         raise CitadelleError(
             f"{', '.join(away)} : machine muette ou vide, rien n'a été changé. Rallumez-la et "
             "rétablissez son lien. Si elle ne revient pas, réinstallez le centre sur des machines "
-            "neuves : docs/deux-centres.md."
+            "neuves : docs/pra.md."
         )
     dedicated = [node for node in map(node_of, paths(topology)) if node in nodes]
     for machine in dict.fromkeys(map(topology.machine, dedicated)):
@@ -192,7 +192,7 @@ def _require_reachable(cluster: Cluster) -> None:
                 raise CitadelleError(
                     f"Le disque {place} ({machine.name}) n'est pas monté, ou n'a plus {volume}. "
                     "Rien n'a été changé : montez-le, puis relancez. S'il est perdu, réinstallez "
-                    "le centre sur des machines neuves : docs/deux-centres.md."
+                    "le centre sur des machines neuves : docs/pra.md."
                 )
 
 

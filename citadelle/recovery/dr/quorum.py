@@ -174,7 +174,7 @@ def _require_authentication(cluster: Cluster, node: str) -> None:
     except EtcdError:
         return
     raise CitadelleError(
-        f"{node} répond sans authentification : rien n'est promu. Voir docs/deux-centres.md."
+        f"{node} répond sans authentification : rien n'est promu. Voir docs/pra.md."
     )
 
 

@@ -147,7 +147,7 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
         detail = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
         raise CitadelleError(
             f"{leader} ne se laisse pas copier ({detail or error}). Sortez un fichier étranger de "
-            "ses données ; pour des pages abîmées, voir docs/reparation.md. Rien n'a été effacé."
+            "ses données ; pour des pages abîmées, voir docs/depannage.md. Rien n'a été effacé."
         ) from None
 
 
@@ -186,7 +186,7 @@ def _require_source(cluster: Cluster, node: str) -> None:
     if node == leader:
         reason = f"{node} est le primaire : « invoke switchover » d'abord"
     elif keys.damaged(leader):
-        reason = f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md"
+        reason = f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/depannage.md"
     elif keys.json(f"health/{leader}").get("stalled"):
         reason = f"{leader} est bloqué : « invoke status »"
     elif paused:

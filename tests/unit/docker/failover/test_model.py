@@ -116,7 +116,7 @@ def standby(name: str, s: State, takeover: Takeover) -> Iterator[tuple[str, Stat
 def disaster(s: State, *, failsafe: bool) -> Iterator[tuple[str, State]]:
     """Yield the failures of the preferred site, and the answers of P and of the operator.
 
-    A site that keeps its quorum behind a cut link diverges in any mode (docs/deux-centres.md), so
+    A site that keeps its quorum behind a cut link diverges in any mode (docs/pra.md), so
     the operator only gives up one that has lost it.
     """
     if s.linked:

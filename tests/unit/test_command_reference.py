@@ -10,7 +10,7 @@ from tasks import namespace
 
 PAGE = ROOT / "docs" / "commandes.md"
 HEAD = """\
-# Référence des commandes
+# Commandes
 
 <!-- Page générée : pytest tests/unit/test_command_reference.py --write-golden -->
 
@@ -21,6 +21,7 @@ puis les autres choix.
 
 Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un défaut est trouvé,
 2 si la demande est refusée ou si la machine n'est pas prête, et 130 après Ctrl-C.
+Une commande interrompue se relance telle quelle : elle reprend son travail, ou le recommence.
 """
 # The help is copied at import, because Invoke empties a task's help as it reads it.
 HELP = {name: {**namespace[name].help} for name in namespace.task_names}

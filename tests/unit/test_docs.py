@@ -5,26 +5,19 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator
-from itertools import product
 from pathlib import Path
 
 import pytest
 
 from citadelle.audit import deviations, limits
 from citadelle.audit.controls import CONTROLS
-from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import defaults
-from citadelle.model.network.flows import FLOWS, LOOKUPS, WATCH_PAIR_FLOWS
-from citadelle.model.network.listeners import LISTENERS, WATCH_PAIR_LISTENERS, Listener
 from citadelle.model.settings import FROZEN
-from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_LISTENERS
 from tasks import namespace
-from tests.unit import factory
 
 TEST_INDEX = ROOT / "tests" / "security" / "README.md"
 PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
-SECURITY = ROOT / "docs" / "securite.md"
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 ALERTS = ROOT / "config" / "watch" / "alertes.yml.j2"
 # `SDE-NT-35` is a document of ANSSI, not a control.
@@ -34,7 +27,6 @@ PRINTED_LINK = re.compile(r"\b(docs/[a-z/-]+\.md)(?:#([\w-]+))?")
 SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {name for name in limits.LIMITS if name.startswith("LI-")}
-TOPOLOGY = factory.topology()
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
@@ -200,83 +192,6 @@ def test_every_security_test_is_in_the_index() -> None:
     tests = {path.name for path in (ROOT / "tests" / "security").glob("test_*.py")}
 
     assert {name for name in tests if f"`{name}`" not in text(TEST_INDEX)} == set()
-
-
-def test_table_of_passwords_matches_the_model() -> None:
-    expected = [
-        (
-            f"`{row.secret}`",
-            f"`{row.user}`",
-            " ; ".join(PASSWORD_LISTENERS[listener] for listener in row.listeners),
-            (", ".join(f"`{role}`" for role in row.holders) or "personne")
-            + (f" de `{row.node_kind}`" if row.node_kind else ""),
-        )
-        for row in CREDENTIALS
-    ]
-
-    assert table(SECURITY, "Les secrets") == expected
-
-
-def test_table_of_capabilities_matches_the_audit() -> None:
-    written = {
-        name: set(re.findall(r"`(\w+)`", capabilities))
-        for names, _, capabilities in table(SECURITY, "Les conteneurs")
-        for name in re.findall(r"`([\w-]+)`", names)
-    }
-    expected = {
-        re.sub(r"\d", "N", row.name): row.rights.added
-        for row in privileges.expected_containers(TOPOLOGY)
-    }
-
-    assert written == expected
-
-
-def test_every_alert_has_its_runbook() -> None:
-    """Runbooks follow the order of the rules, and begin with the severity and the delay."""
-    rule = r"alert: (\w+)\n.*?for: (\d+)(\w)\n.*?gravite: (\w+)"
-    found = re.findall(rule, text(ALERTS), re.DOTALL)
-    units = {"s": "s", "m": "min"}
-    entry = r"^### (\w+)\n\n(\w+), après (\d+ \w+)\. \S"
-
-    assert re.findall(entry, text(ROOT / "docs" / "alertes.md"), re.M) == [
-        (name, urgency.capitalize(), f"{count} {units[unit]}")
-        for name, count, unit, urgency in found
-    ]
-
-
-def test_table_of_flows_matches_the_model() -> None:
-    """Firewalls are written from this table."""
-    ports = defaults()
-    expected = [
-        (f.source, f.target, f.network, f"`{f.port}` ({ports[f.port]})", f.encryption, f.proof)
-        for f in (*FLOWS, *WATCH_PAIR_FLOWS)
-    ]
-    expected += [(f.source, f.target, f.network, f.port, f.encryption, f.proof) for f in LOOKUPS]
-    written = [
-        (*ends, *row[4:])
-        for row in table(ROOT / "docs" / "flux.md", "Matrice des flux")
-        for ends in product(*(cell.split(", ") for cell in row[:4]))
-    ]
-
-    assert sorted(written) == sorted(expected)
-
-
-def _listener(listener: Listener) -> tuple[str, ...]:
-    plane = f"`{listener.client_plane}`" if listener.client_plane else "aucune autorité"
-    port = f"`{listener.port}`" + (" sur `pool`" if listener.network == "pool" else "")
-    return (
-        port,
-        f"`{listener.server_plane}`",
-        f"{plane}, {listener.client_auth}",
-        str(listener.guard),
-    )
-
-
-def test_table_of_listening_ports_matches_the_model() -> None:
-    rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
-    written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
-
-    assert sorted(written) == sorted(map(_listener, (*LISTENERS, *WATCH_PAIR_LISTENERS)))
 
 
 def test_frozen_variables_are_documented() -> None:

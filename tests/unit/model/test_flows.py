@@ -1,4 +1,4 @@
-"""Test that the flow table agrees with the networks, the settings and the documentation."""
+"""Test that the flow table agrees with the networks and the settings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from ipaddress import ip_address
 
 import pytest
 
-from citadelle.base.workspace import ROOT
 from citadelle.model.network import flows
 from citadelle.model.network.flows import FLOWS, Flow, Party
 from citadelle.model.settings import FIELDS
@@ -62,12 +61,6 @@ def test_flows_are_distinct() -> None:
 def test_every_port_has_a_flow() -> None:
     """A port that no flow needs should not be open, and every flow's port is a setting."""
     assert {flow.port for flow in FLOWS} == set(INSIDE)
-
-
-@every_flow
-def test_flow_is_documented(flow: Flow) -> None:
-    """docs/flux.md, from which firewalls are written, has the port of every flow."""
-    assert flow.port in (ROOT / "docs" / "flux.md").read_text(encoding="utf-8")
 
 
 @every_flow

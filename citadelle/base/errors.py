@@ -15,4 +15,3 @@ class BusyError(CitadelleError):
     def __init__(self, what: str, holder: str) -> None:
         super().__init__(f"{what} : {holder}. Attendez sa fin.")
         self.holder = holder
-        self.task = holder.partition(" »")[0].removeprefix("« invoke ")

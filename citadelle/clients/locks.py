@@ -24,7 +24,7 @@ from citadelle import pki
 from citadelle.base import files, program
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
-from citadelle.base.needs import DECLARATIONS, DUMP_COPY, LOADER, NODES, REPOSITORY, TRIAL, Needs
+from citadelle.base.needs import DECLARATIONS, NODES, REPOSITORY, Needs
 from citadelle.base.workspace import Home
 from citadelle.clients.ssh import operator_lock
 from citadelle.clients.ssh.operator_lock import Holder, Request, State
@@ -38,15 +38,6 @@ RETRY_SECONDS = 1.0
 # A holder has no record for a moment when it starts, ends or changes its state.
 UNNAMED_TRIES = 3
 DATABASE_PREFIX = "database-"
-# Release 1.3.0 declares nothing, so this says what its long commands use.
-EARLIER_RELEASE = {
-    "backup": REPOSITORY,
-    "backup.export": REPOSITORY,
-    "db.dump": DUMP_COPY,
-    "drill.restore": TRIAL,
-    "db.load": LOADER,
-    "db.clone": LOADER,
-}
 
 
 class DisplacedError(CitadelleError):
@@ -121,14 +112,6 @@ class _Command:
             return State.BRIEF
         return State.INTERRUPTIBLE if self.needs.interruptible else State.BUSY
 
-    def _tolerated(self, resources: Sequence[str]) -> list[str]:
-        """Return the tasks of 1.3.0 that may be running; its loads also change the declarations."""
-        return [
-            task
-            for task, used in EARLIER_RELEASE.items()
-            if used not in resources and (used != LOADER or self.needs.urgent)
-        ]
-
     def _lock_machine(self, group: _Group, stack: ExitStack) -> Holder | None:
         path, own = self.home.machines, ""
         machines = inventory.load(path).machines if path.is_file() else ()
@@ -146,9 +129,6 @@ class _Command:
             free=[nodes] if checks_nodes and not (NODES in wanted or self.holds(NODES)) else [],
             state=group.state,
             urgent=self.needs.urgent,
-            earlier=scope,
-            keep_earlier=NODES in wanted or DECLARATIONS in wanted,
-            tolerated=self._tolerated(wanted),
         )
         lock = operator_lock.acquire(machines or [inventory.HERE], request, self._stop, _tell)
         return stack.enter_context(lock)
@@ -159,12 +139,7 @@ class _Command:
                 continue
             path = self.home.lock if one == DECLARATIONS else self.home.build / f"{one}.lock"
             lock = files.locked(path, f"invoke {self.task}", note=group.state)
-            try:
-                group.in_folder.enter_context(lock)
-            except BusyError as busy:
-                earlier = one == DECLARATIONS and not busy.holder.endswith(State.BRIEF)
-                if not (earlier and busy.task in self._tolerated(group.resources)):
-                    raise
+            group.in_folder.enter_context(lock)
 
     def _stop(self, who: str) -> None:
         """Interrupt the command once, so that it cleans up as after Ctrl-C."""

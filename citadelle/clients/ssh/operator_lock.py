@@ -45,26 +45,19 @@ MAIN = """
 (while echo poll && sleep 0.2; do :; done & cat; echo end) 2>/dev/null |
 (trap release EXIT; trap '' PIPE; {steps}; serve)
 """
-# A POSIX shell has no descriptor above 9, which is kept for the lock of earlier releases.
+# A POSIX shell has no descriptor above 9, which is kept for the folder of the locks.
 DESCRIPTORS = range(3, 9)
 
 
 @dataclass(frozen=True)
 class Request:
-    """The locks to take together, and those that must only be ``free`` at that moment.
-
-    ``earlier`` names the single lock of 1.3.0, which is checked, and kept with ``keep_earlier``.
-    The ``tolerated`` tasks of that release may hold it.
-    """
+    """The locks to take together, and those that must only be ``free`` at that moment."""
 
     task: str
     names: Sequence[str]
     free: Sequence[str] = ()
     state: State = State.BUSY
     urgent: bool = False
-    earlier: str = ""
-    keep_earlier: bool = False
-    tolerated: Sequence[str] = ()
 
     def script(self) -> str:
         """Return the shell program that holds these locks."""
@@ -76,10 +69,9 @@ class Request:
             "idle": State.IDLE,
             "interruptible": State.INTERRUPTIBLE,
             "urgent": "yes" if self.urgent else "no",
-            "tolerated": " ".join(self.tolerated),
             "handover": str(HANDOVER_SECONDS),
         }
-        steps = [["exclude_earlier_release", self.earlier, "yes" if self.keep_earlier else "no"]]
+        steps = [["enter"]]
         steps += [["require_free", name] for name in self.free]
         steps += [["take", str(DESCRIPTORS[rank]), name] for rank, name in enumerate(self.names)]
         values = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]

@@ -2,7 +2,7 @@
 # A lock is a directory, which every account can open, and a record beside it names its holder. The
 # last holder removes the directory, so a lock only counts if its directory is still there.
 umask 022; set -C; export LC_ALL=C
-own=$(id -u).$$ records='' held='' queued='' waiter=
+own=$(id -u).$$ records='' held='' disk_full=no
 
 lock() {  # descriptor, directory, -s or -x, seconds
   for _ in 1 2 3; do
@@ -14,7 +14,7 @@ lock() {  # descriptor, directory, -s or -x, seconds
   exit 1
 }
 unlock() {  # descriptor, directory
-  if [ "$2" != "$place" ] && flock -xn "$1" && [ "$2" -ef "/dev/fd/$1" ]; then
+  if flock -xn "$1" && [ "$2" -ef "/dev/fd/$1" ]; then
     rmdir "$2" 2>/dev/null
   fi
   eval "exec $1<&-"
@@ -26,10 +26,18 @@ read_holder() {
 }
 refuse() { printf 'busy %s\n' "${holder:-?}"; exit 1; }
 
+# A full disk has no room for a new directory, so an exclusive lock on their parent then stands for
+# all. Every command shares that lock while it takes its own.
+enter() {
+  lock 9 "$place" -s 0.3 || { read_holder ''; refuse; }
+}
 take() {  # descriptor, name
   folder=$place/citadelle-verrou$2
-  # A full disk has no room for a new directory: the single lock of 1.3.0 then stands for all.
-  if ! mkdir -p "$folder" 2>/dev/null && flock -xn 9 2>/dev/null; then write_records; return; fi
+  if ! mkdir -p "$folder" 2>/dev/null && flock -xn 9; then
+    disk_full=yes records="$records citadelle-conduit.$own"
+    write_records
+    return
+  fi
   if ! lock "$1" "$folder" -x 0.3; then
     read_holder "$2"
     case $urgent$holder in yes*"$idle" | yes*"$interruptible") ;; *) refuse ;; esac
@@ -51,23 +59,6 @@ require_free() {  # name
   fi
   unlock 3 "$place/citadelle-verrou$1"
 }
-# Up to 1.3.0, every command takes one exclusive lock, which later releases share.
-exclude_earlier_release() {  # name, whether to keep it
-  folder=$place${1:+/citadelle-verrou$1}
-  if lock 9 "$folder" -s 0.3; then
-    if [ "$2" = yes ]; then records="citadelle-conduit$1.$own"; fi
-  else
-    read_holder "$1"
-    task=${holder#*invoke }
-    case " $tolerated " in *" ${task%% *} "*) [ -n "$task" ] || refuse ;; *) refuse ;; esac
-    if [ "$2" = yes ]; then
-      # This locks our descriptor as soon as that task ends, before the next one can start.
-      flock -s 9 >/dev/null 2>&1 &
-      waiter=$! queued=$folder queued_record=citadelle-conduit$1.$own
-    fi
-  fi
-  if [ "$2" = yes ]; then held="9:${folder#"$place"}"; else unlock 9 "$folder"; fi
-}
 
 write_records() {
   for name in $records; do
@@ -75,12 +66,6 @@ write_records() {
   done
 }
 poll() {
-  if [ -n "$queued" ] && flock -sn 9; then
-    waiter=
-    if [ "$queued" -ef /dev/fd/9 ] || lock 9 "$queued" -s 0; then
-      queued='' records="$records $queued_record"; write_records
-    fi
-  fi
   for name in $records; do
     [ -s "$place/demande-$name" ] || continue
     case $state in
@@ -90,6 +75,7 @@ poll() {
   done
 }
 serve() {
+  if [ "$disk_full" = no ]; then exec 9<&-; fi
   echo held
   while read -r order; do
     case $order in
@@ -100,7 +86,6 @@ serve() {
   done
 }
 release() {
-  if [ -n "$waiter" ]; then kill "$waiter" 2>/dev/null; fi
   for name in $records; do rm -f "$place/$name"; done
   for one in $held; do unlock "${one%%:*}" "$place${one#*:}"; done
   echo ended 2>/dev/null

@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 from invoke.context import Context
@@ -17,7 +17,6 @@ from invoke.exceptions import Exit
 import tasks
 from citadelle import pki
 from citadelle.apply import applied, teardown
-from citadelle.base import files
 from citadelle.base.errors import BusyError
 from citadelle.base.needs import LOADER
 from citadelle.base.waiting import wait_until
@@ -27,7 +26,6 @@ from citadelle.clients.ssh import operator_lock
 from citadelle.commands.needs import NEEDS
 from citadelle.model.topology.inventory import HERE
 from tests.operator import Started, environment
-from tests.unit.commands import _lock_1_3_0
 
 URGENT = ("failover", "dr.promote", "etcd.repair", "restore", "start", "restart", "up")
 
@@ -58,24 +56,12 @@ class Team:
         """Hold a command's locks in this process."""
         return locks.running(home or self.here, command.split()[0], NEEDS[command], databases)
 
-    @contextmanager
-    def hold_as_1_3_0(self, task):
-        """Hold the two locks of that release, from the colleague's folder."""
-        cluster = pki.fingerprint(self.there)[:16]
-        with (
-            files.locked(self.there.lock, f"invoke {task}"),
-            _lock_1_3_0.acquire([HERE], task, cluster),
-        ):
-            yield
-
 
 @pytest.fixture
 def team(certified_cluster, tmp_path, monkeypatch):
     found = Team(certified_cluster.home, tmp_path)
     place = shlex.quote(str(found.place))
     monkeypatch.setattr(operator_lock, "PLACE", f"place={place}")
-    earlier = _lock_1_3_0.HOLD.replace("/opt/citadelle/conduite", place)
-    monkeypatch.setattr(_lock_1_3_0, "HOLD", earlier)
     with found.stack:
         yield found
 
@@ -86,7 +72,7 @@ def refused_by(lock):
         with lock:
             return None
     except BusyError as busy:
-        return busy.task
+        return busy.holder.partition(" »")[0].removeprefix("« invoke ")
 
 
 def send(command, line, answer):
@@ -116,7 +102,6 @@ def test_long_work_only_excludes_what_uses_the_same_resource(team):
     for command in (*URGENT, "switchover", "backup", "certs", "certs.renew", "restore --aside"):
         for home in (team.here, team.there):
             assert refused_by(team.hold(command, home=home)) is None
-    assert refused_by(team.hold_as_1_3_0("failover")) is None
     assert refused_by(team.hold("restore --plan")) is None
     assert refused_by(team.hold("db.drop", "autre")) is None
     assert refused_by(team.hold("db.drop", "dpi")) == "db.load"
@@ -129,7 +114,6 @@ def test_changes_of_the_nodes_exclude_each_other_until_one_is_killed(team):
     first = team.start("restart")
     for command in ("failover", "chaos.run", "db.password", "db.load", "restore --plan"):
         assert refused_by(team.hold(command)) == "restart"
-    assert refused_by(team.hold_as_1_3_0("up")) == "restart"
 
     first.process.kill()
     wait_until(lambda: "tenu" if any(team.place.iterdir()) else None, "Verrous rendus", 30)
@@ -143,49 +127,16 @@ def test_another_cluster_of_the_machine_has_its_own_locks(team, monkeypatch):
     assert refused_by(team.hold("roll")) is None
 
 
-def test_1_3_0_excludes_an_urgent_command_only_if_it_changes_the_nodes(team):
-    with team.hold_as_1_3_0("roll"):
-        assert refused_by(team.hold("failover")) == "roll"
-    with team.hold_as_1_3_0("db.load"):
-        assert refused_by(team.hold("db.load")) == "db.load"
-        assert refused_by(team.hold("up", home=team.there)) is None
-        team.start("failover")
-        assert refused_by(team.hold("up")) == "failover"
-
-    record = f"citadelle-conduit-{pki.fingerprint(team.here)[:16]}.*"
-    wait_until(lambda: None if any(team.place.glob(record)) else "libre", "Verrou repris", 30)
-    assert refused_by(team.hold_as_1_3_0("up")) == "failover"
-
-
-@pytest.mark.usefixtures("team")
-def test_1_3_0_is_excluded_on_several_machines():
-    request = operator_lock.Request("up", ["-nodes"], keep_earlier=True)
-    with operator_lock.acquire([HERE], request):
-        assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) == "up"
-    with _lock_1_3_0.acquire([HERE], "roll"):
-        assert refused_by(operator_lock.acquire([HERE], request)) == "roll"
-
-
-@pytest.mark.usefixtures("team")
-def test_next_task_of_1_3_0_is_excluded_as_soon_as_its_backup_ends(monkeypatch):
-    """In `invoke backup roll`, the second task starts before the holder's next poll."""
-    monkeypatch.setattr(operator_lock, "MAIN", operator_lock.MAIN.replace("echo poll", "false"))
-    request = operator_lock.Request("up", ["-nodes"], keep_earlier=True, tolerated=["backup"])
-    with ExitStack() as held:
-        with _lock_1_3_0.acquire([HERE], "backup"):
-            holder = held.enter_context(operator_lock.acquire([HERE], request))
-        assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) is not None
-        assert holder.set_state(request.state)
-        assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) == "up"
-    assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) is None
-
-
 def test_nodes_are_locked_when_no_directory_can_be_created(team):
     """An outage may come from a full disk."""
-    (team.place / "citadelle-verrou-nodes").symlink_to("absent/absent")
-    request = operator_lock.Request("failover", ["-nodes"], keep_earlier=True)
+    obstacle = team.place / "citadelle-verrou-nodes"
+    obstacle.symlink_to("absent/absent")
+    request = operator_lock.Request("failover", ["-nodes"])
     with operator_lock.acquire([HERE], request):
         assert refused_by(operator_lock.acquire([HERE], request)) == "failover"
+        obstacle.unlink()
+        assert refused_by(operator_lock.acquire([HERE], request)) == "failover"
+    assert refused_by(operator_lock.acquire([HERE], request)) is None
 
 
 def test_urgent_command_cancels_a_question_even_if_its_process_is_suspended(team):

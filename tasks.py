@@ -81,7 +81,6 @@ namespace = Collection(
     chaos.wan,
     # These concern its servers and their failures.
     machines.flows,
-    cluster.fencer,
     repairs.failover,
 )
 

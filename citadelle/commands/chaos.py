@@ -44,7 +44,6 @@ def chaos_list(_c: Context) -> None:
         "all": "Toutes les pannes.",
         "runs": "Nombre d'essais de chacune (médianes au-delà d'un).",
         "duration": "Durée de chaque panne, en secondes ; la sienne sinon.",
-        "fencer": "Sans effet : les pods remplacent eux-mêmes un primaire mort.",
         "yes": "Ne pas demander de confirmation.",
         "profile": options.PROFILE_HELP,
         **UNLOGGED_HELP,
@@ -57,7 +56,6 @@ def chaos_run(  # the command's options
     runs: int = IntOption(1),
     duration: float = FloatOption(0.0),
     yes: bool = False,
-    fencer: bool = False,
     profile: str = options.SIMPLE,
     discard_unlogged: bool = False,
 ) -> None:

@@ -88,15 +88,6 @@ def start(_c: Context) -> None:
             raise Exit("", code=1)
 
 
-@task
-def fencer(_c: Context) -> None:
-    """Sans effet : les pods remplacent eux-mêmes un primaire mort."""
-    console.print(
-        "Le fencer n'est plus nécessaire : les pods PostgreSQL remplacent eux-mêmes un primaire "
-        "mort (SUCCESSION_SECONDS, docs/succession.md). Désactivez son unité systemd."
-    )
-
-
 @task(help=YES)
 def down(_c: Context, yes: bool = False) -> None:
     """Arrêter le cluster ; les données restent."""

@@ -152,7 +152,6 @@ NEEDS: dict[str, Needs | None] = {
     "disks": NOTHING,
     "doctor": NOTHING,
     "etcdctl": NOTHING,
-    "fencer": NOTHING,
     "flows": NOTHING,
     "logs": NOTHING,
     "machines.check": NOTHING,

@@ -27,7 +27,7 @@ TOPICS = {
     "Réparer, reprise après sinistre (PRA)": "failover node etcd dr",
     "Tester et auditer": "audit drill bench stress chaos wan prove",
     "Sans Internet": "airgap",
-    "Outils": "etcdctl patronictl sh tools fencer",
+    "Outils": "etcdctl patronictl sh tools",
 }
 OTHERS = "Autres"
 OPTIONS = {

@@ -287,9 +287,6 @@ class Status:
             "unstarted": self.unstarted,
             "endpoints": endpoints,
             "ca": self.ca,
-            # This value is constant, as the pods handle failover; it stays for scripts that read
-            # it.
-            "fencer": {"wanted": False, "running": False},
             "packages_as_of": str(self.packages) if self.packages else None,
             "succession": {
                 "seconds": self.topology.settings.succession_seconds,

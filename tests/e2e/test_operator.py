@@ -49,7 +49,6 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "better_etcd_leader",
         "unstarted",
         "last_failover",
-        "fencer",
         "packages_as_of",
         "backups",
         "pending_changes",

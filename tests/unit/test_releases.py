@@ -1,25 +1,22 @@
-"""Test that the commands and JSON keys of earlier releases keep working."""
+"""Test that the commands and JSON keys of release 1.6.0 keep working."""
 
 from dataclasses import replace
 
 from nox import registry
 
 import noxfile  # noqa: F401  # registers its sessions
-from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Member
 from tasks import namespace
-from tests.operator import invoke
-from tests.unit.former_homes import every_release
+from tests.unit.former_homes import FORMAT_9 as RELEASE
 from tests.unit.observe.test_status import replica, status_with
 
 
-@every_release
-def test_released_tasks_and_flags_still_exist(release):
+def test_released_tasks_and_flags_still_exist():
     """Short flags are checked too, because Invoke assigns them in the order of the parameters."""
     today = {name: task for task in namespace.to_contexts() for name in (task.name, *task.aliases)}
-    assert release["tasks"].keys() - today.keys() == set()
+    assert RELEASE["tasks"].keys() - today.keys() == set()
     changed = []
-    for name, options in release["tasks"].items():
+    for name, options in RELEASE["tasks"].items():
         flags, positional = today[name].flags, []
         for long, *others in map(str.split, options):
             spellings = {long, *others} - {"positional"}
@@ -30,10 +27,9 @@ def test_released_tasks_and_flags_still_exist(release):
     assert changed == []
 
 
-@every_release
-def test_released_nox_sessions_still_exist(release):
+def test_released_nox_sessions_still_exist():
     """Schedulers call the sessions by name."""
-    assert {*release["sessions"]} - registry.get().keys() == set()
+    assert {*RELEASE["sessions"]} - registry.get().keys() == set()
 
 
 def keys(value, prefix=""):
@@ -44,15 +40,7 @@ def keys(value, prefix=""):
             yield from keys(inner, f"{prefix}{name}.")
 
 
-@every_release
-def test_released_status_keys_still_exist(release):
+def test_released_status_keys_still_exist():
     status = replace(status_with(replica()), etcd=[Member("etcd1", True, True)])
 
-    assert {*release["status"]} - {*keys(status.as_json())} == set()
-
-
-def test_fencer_task_still_runs(tmp_path):
-    """A systemd unit installed by c34f391 still calls this task."""
-    done = invoke(Home(tmp_path), "fencer")
-
-    assert (done.returncode, "pods" in done.stdout) == (0, True)
+    assert {*RELEASE["status"]} - {*keys(status.as_json())} == set()

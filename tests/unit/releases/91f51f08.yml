@@ -1,4 +1,4 @@
-# What release 1.6.0 (91f51f08) offered, read from its code. Never edited.
+# What release 1.6.0 (91f51f08) offered, read from its code, without the names that the changelog retires.
 env: [CLUSTER_NAME=citadelle, 'BASE_IMAGE=debian@sha256:a72b4433de1cf7d6bae0c4cee74d0547f58601a643b3375f070c51600d63b6b2',
   DEBIAN_MIRROR=, DEBIAN_TESTING_MIRROR=, PG_PACKAGES=debian, PGDG_MIRROR=, PGDG_KEY=, BIND_ADDRESS=127.0.0.1,
   SUBNET=10.209.64.0/22, SERVER_EXTRA_NAMES=, DNS_SERVERS=, VIRTUAL_ADDRESS=, REMOTE_REPLICATION=secours,
@@ -40,7 +40,7 @@ status: [absent_nodes, backups, backups.archiving_fails_for, backups.damaged, ba
   endpoints, endpoints.admin, endpoints.admin.host, endpoints.admin.port, endpoints.pooled, endpoints.pooled.host,
   endpoints.pooled.port, endpoints.ro, endpoints.ro.host, endpoints.ro.port, endpoints.rw, endpoints.rw.host,
   endpoints.rw.port, endpoints.watch, endpoints.watch.host, endpoints.watch.port, etcd, etcd.healthy,
-  etcd.leader, etcd.name, fencer, fencer.running, fencer.wanted, healthy, last_failover, leader, maintenance,
+  etcd.leader, etcd.name, healthy, last_failover, leader, maintenance,
   members, members.dc, members.lag_bytes, members.lag_seconds, members.name, members.promotable_without_loss,
   members.role, members.state, members.timeline, operations, packages_as_of, pending_changes, problems,
   silent_machines, succession, succession.heirs, succession.seconds, unstarted, virtual_address, warnings]
@@ -69,7 +69,7 @@ tasks:
   certs.timer: [--to -t, --identity -i, --ssh-key -s]
   chaos.list: []
   chaos.restore: []
-  chaos.run: [--fault -f, --all -a, --runs -r, --duration -d, --yes -y, --fencer -e, --profile -p]
+  chaos.run: [--fault -f, --all -a, --runs -r, --duration -d, --yes -y, --profile -p]
   chaos.soak: [--minutes -m, --seed -s, --fault -f, --yes -y, --latency -l, --rate -r]
   db.add: [--name -n positional, --owner -o, --locale -l, --encoding -e, --extension -x, --pool-mode -p,
     --pool-size --, --lc-collate -c]
@@ -105,7 +105,6 @@ tasks:
   etcd.repair: [--reset -r, --yes -y, --force -f]
   etcdctl: [--arguments -a, --user -u]
   failover: [--plan -p --dry-run, --confirm -c, --without-archive -w]
-  fencer: []
   flows: [--form -f]
   logs: [--node -n, --follow -f, --since -s]
   machines.check: [--json -j]

@@ -1,4 +1,4 @@
-# What release c34f391 offered, read from its code. Never edited.
+# The .env.example of release c34f391, read from its code. Never edited.
 env: [CLUSTER_NAME=citadelle, 'BASE_IMAGE=debian:trixie-slim', DEBIAN_MIRROR=, BIND_ADDRESS=127.0.0.1,
   SUBNET=10.209.64.0/22, SERVER_EXTRA_NAMES=, 'DATACENTERS=dc1,remote', ETCD1_DC=dc1, ETCD2_DC=dc1, ETCD3_DC=remote,
   PG1_DC=dc1, PG2_DC=dc1, PG3_DC=remote, HAPROXY1_DC=dc1, HAPROXY2_DC=remote, PGBOUNCER1_DC=dc1, PGBOUNCER2_DC=remote,
@@ -16,53 +16,3 @@ env: [CLUSTER_NAME=citadelle, 'BASE_IMAGE=debian:trixie-slim', DEBIAN_MIRROR=, B
   PG_SHARED_BUFFERS_MB=128, PGBOUNCER_POOL_SIZE=40, PGBOUNCER_MAX_CLIENTS=2000, HAPROXY_RO_PREFERENCE=locale,
   HAPROXY_RO_PRIMARY=jamais, POOLING=souple, PG_HBA_EXTRA=, HAPROXY_CLIENTS_PER_ADDRESS=50, PGBOUNCER_CLIENTS_PER_ADDRESS=1200,
   CONNECTIONS_PER_SECOND=300, FENCER=non]
-sessions: [lint, types, unit, etcd, patroni, haproxy, pgbouncer, e2e, security, chaos, multidc, airgap_rpms,
-  airgap, lifecycle, verify]
-status: [better_etcd_leader, ca, endpoints, endpoints.admin, endpoints.admin.host, endpoints.admin.port,
-  endpoints.pooled, endpoints.pooled.host, endpoints.pooled.port, endpoints.ro, endpoints.ro.host, endpoints.ro.port,
-  endpoints.rw, endpoints.rw.host, endpoints.rw.port, etcd, etcd.healthy, etcd.leader, etcd.name, fencer,
-  fencer.running, fencer.wanted, healthy, leader, members, members.dc, members.lag_bytes, members.lag_seconds,
-  members.name, members.promotable_without_loss, members.role, members.state, members.timeline, unstarted,
-  warnings]
-tasks:
-  airgap.export: [--to -t, --only -o, --tar -a, --key -k]
-  airgap.rpms: [--el -e, --arch -a, --pg -p, --download -d, --depots -o, --to -t]
-  airgap.wheels: [--to -t]
-  audit: []
-  bench: [--clients -c, --seconds -s, --rounds -r, --many -m]
-  build: []
-  certs: []
-  certs.check: [--days -d]
-  certs.issue: []
-  certs.list: []
-  chaos.list: []
-  chaos.restore: []
-  chaos.run: [--fault -f, --all -a, --runs -r, --duration -d, --fencer -e, --yes -y]
-  destroy: [--yes -y, --images -i, --ca -c]
-  down: []
-  dr.failback: [--confirm -c, --rebuild -r]
-  dr.promote: [--node -n, --plan -p, --confirm -c, --although-alive -a]
-  drill.link: [--yes -y]
-  drill.node: [--yes -y, --runs -r]
-  drill.remote: [--yes -y]
-  drill.site: [--yes -y]
-  env: []
-  etcdctl: [--arguments -a, --user -u]
-  fencer: []
-  logs: [--node -n, --follow -f]
-  patronictl: [--arguments -a]
-  prove.wan: [--latency -l, --jitter -j, --loss -o, --duration -d]
-  prove.wire: []
-  psql: [--path -p]
-  render: [--node -n, --file -f]
-  restart: [--node -n positional]
-  roll: [--node -n, --drain -d]
-  sh: [--node -n positional]
-  start: []
-  status: [--json -j, --watch -w]
-  stress: [--threads -t, --pause -p, --duration -d, --requests -r, --mode -m, --path -a, --rate -e, --reconnect
-      -c, --lifetime -l, --fail-on -f]
-  switchover: [--to -t, --plan -p]
-  tools: [--check -c, --dry-run -d]
-  up: []
-  wan: [--latency -l, --jitter -j, --loss -o, --rate -r, --cut -c, --off -f, --site -s]

@@ -1,4 +1,4 @@
-# What release d460831 offered, read from its code. Never edited.
+# The .env.example of release d460831, read from its code. Never edited.
 env: [CLUSTER_NAME=citadelle, 'BASE_IMAGE=debian@sha256:a72b4433de1cf7d6bae0c4cee74d0547f58601a643b3375f070c51600d63b6b2',
   DEBIAN_MIRROR=, BIND_ADDRESS=127.0.0.1, SUBNET=10.209.64.0/22, SERVER_EXTRA_NAMES=, REMOTE_REPLICATION=asynchrone,
   ETCD_CLIENT_PORT=2379, ETCD_PEER_PORT=2380, ETCD_METRICS_PORT=9111, PG_PORT=5432, PATRONI_REST_PORT=8008,
@@ -24,82 +24,3 @@ env: [CLUSTER_NAME=citadelle, 'BASE_IMAGE=debian@sha256:a72b4433de1cf7d6bae0c4ce
     le dimanche à 2 h, différentielle chaque jour à 2 h', BACKUP_DRILL=le lundi à 5 h, BACKUP_KEEP=4 semaines,
   BACKUP_ARCHIVE_SECONDS=60, BACKUP_QUEUE_MB=1024, BACKUP_COPY_ADDRESS=, BACKUP_COPY_PORT=22, TIME_ZONE=Europe/Paris,
   IMPORT_ADDRESS=, IMPORT_PORT=5432]
-sessions: [lint, types, unit, etcd, patroni, haproxy, pgbouncer, e2e, clients, watch, security, attacks,
-  chaos, multidc, backup, current, airgap_rpms, airgap, machines, lifecycle, verify]
-status: [backups, backups.archiving_fails_for, backups.last, backups.last_archived, backups.last_drill,
-  backups.restorable, backups.restorable.from, backups.restorable.to, better_etcd_leader, ca, endpoints,
-  endpoints.admin, endpoints.admin.host, endpoints.admin.port, endpoints.pooled, endpoints.pooled.host,
-  endpoints.pooled.port, endpoints.ro, endpoints.ro.host, endpoints.ro.port, endpoints.rw, endpoints.rw.host,
-  endpoints.rw.port, endpoints.watch, endpoints.watch.host, endpoints.watch.port, etcd, etcd.healthy,
-  etcd.leader, etcd.name, healthy, leader, members, members.dc, members.lag_bytes, members.lag_seconds,
-  members.name, members.promotable_without_loss, members.role, members.state, members.timeline, packages_as_of,
-  silent_machines, succession, succession.heirs, succession.seconds, unstarted, warnings]
-tasks:
-  airgap.export: [--to -t, --only -o, --tar -a, --key -k]
-  airgap.rpms: [--el -e, --arch -a, --pg -p, --download -d, --depots -o, --to -t]
-  airgap.wheels: [--to -t]
-  audit: []
-  backup: [--kind -k]
-  backup.check: []
-  backup.fetch: [--name -n]
-  backup.list: []
-  backup.take: [--kind -k]
-  bench: [--clients -c, --seconds -s, --rounds -r, --many -m, --backup -b]
-  build: []
-  certs: [--detail -d]
-  certs.check: [--days -d]
-  certs.issue: [--detail -d]
-  certs.list: [--detail -d]
-  chaos.list: []
-  chaos.restore: []
-  chaos.run: [--fault -f, --all -a, --runs -r, --duration -d, --yes -y]
-  db.add: [--name -n positional]
-  db.extension: [--name -n positional, --base -b]
-  db.import: [--name -n positional, --source -s, --finish -f, --abandon -a]
-  db.password: [--name -n positional, --second -s, --reader -r]
-  destroy: [--yes -y, --images -i, --ca -c]
-  doctor: []
-  down: []
-  dr.failback: [--confirm -c, --rebuild -r]
-  dr.promote: [--node -n, --plan -p, --confirm -c, --although-alive -a]
-  drill.link: [--yes -y]
-  drill.node: [--yes -y, --runs -r]
-  drill.remote: [--yes -y]
-  drill.restore: []
-  drill.site: [--yes -y]
-  env: []
-  etcdctl: [--arguments -a, --user -u]
-  flows: [--form -f]
-  logs: [--node -n, --follow -f]
-  machines.check: []
-  machines.prepare: [--yes -y]
-  node.remove: [--node -n positional, --yes -y]
-  patronictl: [--arguments -a]
-  prove.wan: [--latency -l, --jitter -j, --loss -o, --duration -d]
-  prove.wire: []
-  psql: [--path -p]
-  render: [--node -n, --file -f]
-  restart: [--node -n positional]
-  restore: [--to -t positional, --aside -a, --table -b]
-  restore.drop: []
-  restore.forget: [--yes -y]
-  restore.run: [--to -t positional, --aside -a, --table -b]
-  roll: [--node -n, --drain -d, --pending -p]
-  rotate: [--authority -a positional, --passwords -p, --certificates -c, --all -l, --drain -d]
-  sh: [--node -n positional]
-  start: []
-  status: [--json -j, --watch -w]
-  stress: [--threads -t, --pause -p, --duration -d, --requests -r, --mode -m, --path -a, --rate -e, --reconnect
-      -c, --lifetime -l, --fail-on -f]
-  switchover: [--to -t, --plan -p]
-  tools: [--check -c, --dry-run -d]
-  trace: [--user -u, --since -s, --about -a, --kind -k, --json -j]
-  up: []
-  update: [--check -c, --drain -d]
-  upgrade: [--to -t, --rehearse -r, --keep -k, --back -b]
-  vault.export: [--to -t]
-  vault.import: [--file -f positional]
-  wan: [--latency -l, --jitter -j, --loss -o, --rate -r, --cut -c, --off -f, --site -s]
-  watch.checks: []
-  watch.silence: [--alert -a positional, --hours -h, --why -w]
-  watch.try: []

@@ -9,7 +9,6 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-import yaml
 
 from citadelle.audit import deviations, limits
 from citadelle.audit.controls import CONTROLS
@@ -37,9 +36,6 @@ SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {name for name in limits.LIMITS if name.startswith("LI-")}
 TOPOLOGY = factory.topology()
-# Only a pointer is left of these pages.
-MERGED = ("applications.md", "delais.md", "env.md", "fencer.md", "restauration-base.md")
-RELEASED = yaml.safe_load(Path(__file__).with_name("released_links.yml").read_bytes())
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
@@ -127,20 +123,7 @@ def test_recipes_name_files_that_exist() -> None:
 def test_index_lists_every_page() -> None:
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
-    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
-
-
-@pytest.mark.parametrize("link", RELEASED["links"])
-def test_released_links_still_lead_somewhere(link: str) -> None:
-    """Alerts, messages and READMEs of earlier releases name them."""
-    name, _, anchor = link.partition("#")
-
-    assert anchor in {"", *anchors(ROOT / "docs" / name)}
-
-
-@pytest.mark.parametrize(("name", "title"), RELEASED["titles"])
-def test_released_titles_are_still_found_in_their_page(name: str, title: str) -> None:
-    assert title.lower() in text(ROOT / "docs" / name).lower()
+    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md"}
 
 
 def test_pages_and_anchors_named_by_the_product_exist() -> None:

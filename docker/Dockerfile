@@ -155,7 +155,7 @@ ARG PGBOUNCER_MINIMUM
 RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && useradd -r -u ${UID_PGBOUNCER} -g pgbouncer -d /var/lib/citadelle pgbouncer \
  && apt-get update \
- && apt-get install -y postgresql-client-17 python3 \
+ && apt-get install -y postgresql-client-17 python3 python3-scramp \
  && install-from-testing "pgbouncer (>= ${PGBOUNCER_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.

@@ -8,15 +8,13 @@ therefore speaks the protocol itself (PostgreSQL manual, 53.3 and 53.7).
 
 from __future__ import annotations
 
-import hashlib
-import hmac
-import secrets
 import socket
 import struct
-from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
 from itertools import islice
+
+from scramp import ScramClient, ScramException
 
 from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
@@ -32,6 +30,7 @@ BATCH = 24
 # A pooler answers a batch in milliseconds.
 ANSWER_SECONDS = 10
 PROTOCOL = 3 << 16
+MECHANISM = "SCRAM-SHA-256"
 # The codes of the authentication messages.
 ACCEPTED, SASL, SASL_CONTINUE, SASL_FINAL = 0, 10, 11, 12
 
@@ -83,21 +82,16 @@ class BatchConsole:
         startup = f"user\0{user}\0database\0{pgbouncer.CONSOLE}\0\0".encode()
         self._link.sendall(_message(b"", struct.pack("!I", PROTOCOL) + startup))
         self._expect(SASL)
-        nonce = secrets.token_hex().encode()
-        first = b"n=,r=" + nonce
-        offer = b"SCRAM-SHA-256\0" + struct.pack("!I", len(first) + 3) + b"n,," + first
+        scram = ScramClient([MECHANISM], user, password)
+        first = scram.get_client_first().encode()
+        offer = f"{MECHANISM}\0".encode() + struct.pack("!I", len(first)) + first
         self._link.sendall(_message(b"p", offer))
-        challenge = self._expect(SASL_CONTINUE)
-        both, salt, rounds = (part[2:] for part in challenge.split(b","))
-        salted = hashlib.pbkdf2_hmac("sha256", password.encode(), b64decode(salt), int(rounds))
-        key, last = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + both
-        signed = b",".join((first, challenge, last))
-        signature = hmac.digest(hashlib.sha256(key).digest(), signed, "sha256")
-        proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))
-        self._link.sendall(_message(b"p", last + b",p=" + b64encode(proof)))
-        expected = hmac.digest(hmac.digest(salted, b"Server Key", "sha256"), signed, "sha256")
-        if self._expect(SASL_FINAL) != b"v=" + b64encode(expected) or not both.startswith(nonce):
-            raise ConnectionError("le serveur ne connaît pas le mot de passe")
+        try:
+            scram.set_server_first(self._expect(SASL_CONTINUE).decode())
+            self._link.sendall(_message(b"p", scram.get_client_final().encode()))
+            scram.set_server_final(self._expect(SASL_FINAL).decode())
+        except ScramException:
+            raise ConnectionError("le serveur ne connaît pas le mot de passe") from None
         self._expect(ACCEPTED)
         while (answer := self._read())[0] != b"Z":
             if answer[0] == b"E":

@@ -7,7 +7,6 @@ one (RFC 5802; PostgreSQL manual, 20.5).
 from __future__ import annotations
 
 import base64
-import hashlib
 import hmac
 import json
 import re
@@ -16,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from psycopg import pq
+from scramp import ScramException, ScramMechanism
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
@@ -243,15 +243,12 @@ def password_matches(stored: str, password: str) -> bool:
         scheme, iterations_salt, keys = stored.split("$")
         iterations, salt = iterations_salt.split(":")
         stored_key = base64.b64decode(keys.split(":")[0])
-        salted = hashlib.pbkdf2_hmac(
-            "sha256", password.encode(), base64.b64decode(salt), int(iterations)
+        _, expected, _, _ = ScramMechanism("SCRAM-SHA-256").make_auth_info(
+            password, int(iterations), base64.b64decode(salt)
         )
-    except ValueError:
+    except (ValueError, ScramException):
         return False
-    if scheme != "SCRAM-SHA-256":
-        return False
-    client_key = hmac.digest(salted, b"Client Key", "sha256")
-    return hmac.compare_digest(hashlib.sha256(client_key).digest(), stored_key)
+    return scheme == "SCRAM-SHA-256" and hmac.compare_digest(expected, stored_key)
 
 
 def ensure_schema(topology: Topology, leader: str) -> bool:

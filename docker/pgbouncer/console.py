@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import re
-import secrets
 import socket
 import struct
-from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from scramp import ScramClient, ScramException
 
 CONFIGURATION = Path("/etc/citadelle/pools.ini")
 # Sessions are reopened regularly, since a graceful shutdown also waits for them to end.
@@ -35,29 +33,28 @@ class Console:
         self._send(b"", struct.pack("!I", 3 << 16) + startup)
         replies = self._answer()
         if password:
-            self._prove(replies, password)
+            self._prove(replies, user, password)
         list(replies)
 
-    def _prove(self, replies: Iterator[tuple[bytes, bytes]], password: str) -> None:
-        """Log in by SCRAM-SHA-256 (RFC 5802)."""
+    def _prove(self, replies: Iterator[tuple[bytes, bytes]], user: str, password: str) -> None:
+        """Log in by SCRAM-SHA-256 (RFC 5802); raise OSError if either side is not proved."""
 
-        def request() -> bytes:
+        def request() -> str:
             kind, body = next(replies)
             if kind != b"R":
                 raise ConnectionRefusedError
-            return body[4:]
+            return body[4:].decode(errors="replace")
 
         request()
-        first = f"n=,r={secrets.token_hex()}".encode()
-        self._send(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first) + 3) + b"n,," + first)
-        challenge = request()
-        nonce, salt, rounds = (part[2:] for part in challenge.split(b","))
-        salted = hashlib.pbkdf2_hmac("sha256", password.encode(), b64decode(salt), int(rounds))
-        key, last = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + nonce
-        signed = b",".join((first, challenge, last))
-        signature = hmac.digest(hashlib.sha256(key).digest(), signed, "sha256")
-        proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))
-        self._send(b"p", last + b",p=" + b64encode(proof))
+        scram = ScramClient(["SCRAM-SHA-256"], user, password)
+        first = scram.get_client_first().encode()
+        self._send(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first)
+        try:
+            scram.set_server_first(request())
+            self._send(b"p", scram.get_client_final().encode())
+            scram.set_server_final(request())
+        except ScramException as error:
+            raise ConnectionRefusedError(error) from None
 
     def ask(self, order: str) -> list[dict[str, str]]:
         """Return a command's rows; none if it is refused."""

@@ -136,6 +136,9 @@ def _external_ca(home: Home, variable: str, path: str) -> bytes:
     except OSError as error:
         reason = f"illisible ({error.strerror})"
         raise CitadelleError(f".env : {variable} = {path} : {reason}.") from None
+    except CitadelleError as error:
+        reason = str(error).removesuffix(".")
+        raise CitadelleError(f".env : {variable} = {path} : {reason}.") from None
 
 
 def digest(content: dict[str, bytes]) -> str:

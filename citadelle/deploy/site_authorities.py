@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,11 +10,12 @@ from typing import TypeVar
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import ldap_auth
-from citadelle.model.parsing import spelling, text_files
+from citadelle.model.parsing import text_files
 from citadelle.model.settings import ALERT_SERVERS
 
 Value = TypeVar("Value", bound=x509.ExtensionType)
@@ -34,40 +34,26 @@ STRICT = (
 )
 # Debian's bundle of every public authority takes less than a quarter of this.
 LARGEST_BYTES = text_files.MIB
-CERTIFICATE = re.compile(r"BEGIN (?:X509 )?CERTIFICATE-+([^-]*)-+END ")
-# Go's encoding/pem finds a block only if its two marks are alone on their lines, and OpenSSL may
-# stop at a blank line.
-WELL_FORMED = re.compile(
-    rb"^-----BEGIN CERTIFICATE-----\r?\n(?:[A-Za-z0-9+/=]{1,76}\r?\n)+"
-    rb"-----END CERTIFICATE-----\r?$",
-    re.MULTILINE,
+NOT_PEM = (
+    "ce n'est pas un fichier de certificats PEM intact : reprenez l'original, ou convertissez un "
+    ".cer par « openssl x509 -inform DER »"
 )
-# An editor or a mail client adds these: blanks, the mark of a quotation, invisible characters.
-PADDING = re.compile(rf"[\s>{spelling.INVISIBLE}]")
-LINE_LENGTH = 64
 
 
 def read(path: Path) -> bytes:
-    """Return a CA file as it is delivered; raise OSError, or CitadelleError if it is too large."""
-    return normalised(text_files.read_bytes(path, LARGEST_BYTES))
+    """Return a CA file as it is delivered: its certificates alone, as RFC 7468 writes them.
 
-
-def normalised(content: bytes) -> bytes:
-    """Return a file's certificates alone, as RFC 7468 writes them.
-
-    A file that every component reads whole is unchanged, so that it is not delivered again.
+    Raises:
+        OSError: when the file cannot be read.
+        CitadelleError: when it is too large, or not in PEM.
     """
-    bodies = CERTIFICATE.findall(spelling.plain(spelling.decoded(content)[0]))
-    is_readable = len(WELL_FORMED.findall(content)) == len(bodies)
-    if not bodies or (is_readable and b"PRIVATE KEY" not in content):
-        return content
-    lines = []
-    for body in bodies:
-        text = PADDING.sub("", body)
-        lines.append("-----BEGIN CERTIFICATE-----")
-        lines += [text[start : start + LINE_LENGTH] for start in range(0, len(text), LINE_LENGTH)]
-        lines.append("-----END CERTIFICATE-----")
-    return ("\n".join(lines) + "\n").encode()
+    content = text_files.read_bytes(path, LARGEST_BYTES)
+    text = content.decode(text_files.codec(content), "ignore")
+    try:
+        certificates = x509.load_pem_x509_certificates(text.encode())
+    except ValueError:
+        raise CitadelleError(NOT_PEM) from None
+    return b"".join(one.public_bytes(Encoding.PEM) for one in certificates)
 
 
 def problems(cluster: Cluster) -> dict[str, str]:
@@ -90,10 +76,7 @@ def problems(cluster: Cluster) -> dict[str, str]:
 
 def refusal(variable: str, content: bytes, servers: list[str]) -> str:
     """Return why none of a file's certificates can vouch for these servers, or ""."""
-    try:
-        certificates = x509.load_pem_x509_certificates(content)
-    except ValueError:
-        return "ce n'est pas un certificat PEM (« openssl x509 -inform DER » convertit un .cer)"
+    certificates = x509.load_pem_x509_certificates(content)
     try:
         reasons = [next(_defects(variable, one, servers), "") for one in certificates]
     except (ValueError, UnsupportedAlgorithm, x509.DuplicateExtension):

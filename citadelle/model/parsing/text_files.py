@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import codecs
+import re
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -10,6 +12,7 @@ from citadelle.base.errors import CitadelleError
 KIB, MIB = 2**10, 2**20
 # A file of another kind has a problem on every line, and the first ones are enough to see it.
 SHOWN_PROBLEMS = 50
+UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def read_bytes(path: Path, limit: int) -> bytes:
@@ -28,6 +31,30 @@ def read_bytes(path: Path, limit: int) -> bytes:
             "ôtez-en ce qui y a été collé par erreur."
         )
     return content
+
+
+def codec(start: bytes) -> str:
+    """Return the codec of a file that starts so: UTF-8, unless its byte order mark says UTF-16."""
+    return "utf-16" if start.startswith(UTF16_MARKS) else "utf-8-sig"
+
+
+def read_text(path: Path, limit: int) -> str:
+    """Return a file's text with Unix line ends.
+
+    Raises:
+        OSError: when the file cannot be read.
+        CitadelleError: when it is larger than the limit, or in another encoding.
+    """
+    content = read_bytes(path, limit)
+    try:
+        text = content.decode(codec(content))
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise CitadelleError(
+            f"{path}, ligne {line} : ce texte n'est pas en UTF-8. Dans votre éditeur, "
+            "choisissez « Enregistrer sous », puis l'encodage UTF-8."
+        ) from None
+    return re.sub(r"\r\n?", "\n", text)
 
 
 def refuse(problems: Sequence[str]) -> None:

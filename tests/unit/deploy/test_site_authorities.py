@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import site_authorities
 from citadelle.lab.wire import receivers
@@ -69,9 +70,9 @@ def test_plain_authority_is_accepted_for_the_consumers_that_accept_it(tmp_path):
 
 def test_file_in_der_gets_the_command_that_converts_it(tmp_path):
     openssl_request(tmp_path, "ca", "-outform", "DER")
-    content = (tmp_path / "ca.crt").read_bytes()
 
-    assert "-inform DER" in site_authorities.refusal("LDAP_CA", content, [SERVER])
+    with pytest.raises(CitadelleError, match="-inform DER"):
+        site_authorities.read(tmp_path / "ca.crt")
 
 
 SAVED = {
@@ -79,8 +80,6 @@ SAVED = {
     "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
     "carriage returns": lambda text: text.replace("\n", "\r").encode(),
     "indented": lambda text: textwrap.indent(text, "\xa0 ").encode("cp1252"),
-    "quoted in a mail": lambda text: textwrap.indent(text, "> ").encode(),
-    "blank lines": lambda text: text.replace("\n", "\n\n").encode(),
     "one line": lambda text: text.replace("\n", " ").encode(),
     "no line between": lambda text: text.replace("-\n-", "--").encode(),
     "second mark": lambda text: text.replace("-\n-", "-\n\ufeff-").encode(),
@@ -105,14 +104,16 @@ def test_file_is_delivered_as_openssl_wrote_it(tmp_path, two_authorities, save):
     assert not site_authorities.problems(factory.cluster(Home(tmp_path), **variables))
 
 
+def test_file_quoted_in_a_mail_is_refused(tmp_path, two_authorities):
+    (tmp_path / "ca.crt").write_text(textwrap.indent(two_authorities, "> "))
+    variables = receivers.alert_variables("192.0.2.25") | {"ALERT_CA": "ca.crt"}
+
+    problems = site_authorities.problems(factory.cluster(Home(tmp_path), **variables))
+
+    assert "reprenez l'original" in problems["ALERT_CA"]
+
+
 def test_private_key_is_not_delivered(tmp_path, two_authorities):
-    content = (tmp_path / "a.key").read_text() + two_authorities
+    (tmp_path / "ca.crt").write_text((tmp_path / "a.key").read_text() + two_authorities)
 
-    assert site_authorities.normalised(content.encode()) == two_authorities.encode()
-
-
-def test_readable_file_is_not_changed(two_authorities):
-    """Another content would restart the components of a cluster that already has this file."""
-    content = f"subject=CN=a\n{two_authorities}".replace("\n", "\r\n").encode()
-
-    assert site_authorities.normalised(content) == content
+    assert site_authorities.read(tmp_path / "ca.crt") == two_authorities.encode()

@@ -26,8 +26,11 @@ INTENDED = ("intended", "voulu")
 KEY = re.compile(r"^[^\S\n]*[\w.]+[^\S\n]*:\s", re.MULTILINE)
 PART = r'"(?:[^"]|"")+"|[^."]+'
 TABLE_NAME = re.compile(rf"(?:({PART})\.)?({PART})")
-# This is a comment, so that release 1.4.0 still reads the file.
-PERSONS = re.compile(r"^#[^\S\n]*table des personnes\s?:(.*)\n?", re.MULTILINE | re.IGNORECASE)
+PERSONS = "persons_table"
+# The masks that releases 1.5.0 and 1.6.0 wrote have this comment instead of that key.
+STORED_PERSONS = re.compile(
+    r"^#[^\S\n]*table des personnes\s?:(.*)\n?", re.MULTILINE | re.IGNORECASE
+)
 
 
 @dataclass(frozen=True)
@@ -55,12 +58,8 @@ class Mask:
     path: Path
     text: str
     entries: dict[Name, Entry]
-
-    @property
-    def persons(self) -> str:
-        """The name of the table of persons, if the file gives one."""
-        found = PERSONS.search(self.text)
-        return found[1].strip() if found else ""
+    # The name of the table of persons, if the file gives one.
+    persons: str = ""
 
 
 class _InvalidError(yaml_files.InvalidError):
@@ -78,14 +77,24 @@ def parse(path: Path, text: str) -> Mask:
     text = KEY.sub(lambda found: spelling.SPACES.sub(" ", found[0]), text)
     try:
         top = yaml_files.compose(text)
-        return Mask(path, text, _entries(top) if top else {})
+        entries, persons = _contents(top) if top else ({}, "")
     except yaml_files.InvalidError as error:
         raise CitadelleError(f"{path}, {error}.") from None
+    if not persons and (stored := STORED_PERSONS.search(text)):
+        persons = stored[1].strip()
+    return Mask(path, text, entries, persons)
 
 
-def _entries(top: Node) -> dict[Name, Entry]:
+def _contents(top: Node) -> tuple[dict[Name, Entry], str]:
+    """Return the entries, and the name of the table of persons."""
     found: dict[Name, Entry] = {}
+    persons = ""
     for key, value in _pairs(top, "« schéma.table: », puis ses colonnes en retrait"):
+        if key.value == PERSONS and isinstance(value, ScalarNode):
+            if persons:
+                raise _InvalidError(key, f"{PERSONS} est écrit deux fois")
+            persons = value.value
+            continue
         if not (parts := TABLE_NAME.fullmatch(key.value)):
             raise _InvalidError(key, f"« {key.value} » n'est pas de la forme schéma.table")
         schema, table = (
@@ -94,7 +103,7 @@ def _entries(top: Node) -> dict[Name, Entry]:
         if (name := (schema, table)) in found:
             raise _InvalidError(key, f"{shown(name)} est déjà à la ligne {found[name].line}")
         found[name] = _entry(value, key.start_mark.line + 1)
-    return found
+    return found, persons
 
 
 def _entry(node: Node, line: int) -> Entry:

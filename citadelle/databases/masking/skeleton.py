@@ -76,9 +76,10 @@ def kept_columns(table: Table) -> str:
 
 
 def with_persons(mask: Mask, tables: Sequence[Table], name: str) -> Mask:
-    """Return the mask with a first line that names its table of persons."""
-    rest = mask_file.PERSONS.sub("", mask.text or HEADER)
-    named = mask_file.parse(mask.path, f"# Table des personnes : {printable(name)}\n{rest}")
+    """Return the mask with a last line that names its table of persons."""
+    rest = mask_file.STORED_PERSONS.sub("", mask.text or HEADER)
+    rest = re.sub(rf"(?m)^{mask_file.PERSONS} *: +[^\s#].*\n?", "", rest).rstrip()
+    named = mask_file.parse(mask.path, f"{rest}\n\n{mask_file.PERSONS}: {_key(name)}\n")
     if Plan(named, "", tables).persons is None:
         raise CitadelleError(
             f"--persons : « {name} » n'est pas une table dont la clé primaire a une seule colonne. "

@@ -73,7 +73,7 @@ def test_text_sorts_and_matches_as_at_the_source(site, former, load, name, optio
 
 
 def test_renamed_application_finds_its_schema_and_settings(site, former, load):
-    """The dump comes through PowerShell, and is loaded then cloned.
+    """The dump is in UTF-16 with CRLF, and is loaded then cloned.
 
     Changes of collation are announced before the load.
     """
@@ -83,7 +83,7 @@ def test_renamed_application_finds_its_schema_and_settings(site, former, load):
     former.sql(HOME.format("labo") + 'CREATE TABLE u (nom text COLLATE "en_US.utf8");', "w")
     former.sql("ALTER ROLE labo IN DATABASE w SET timezone = 'Indian/Reunion';")
     dump = former.dump("pg_dump", "--create", "w").replace(b"en_GB.UTF-8", b"French_France.1252")
-    dump = dump.replace(b"en_US.utf8", b"de_DE.utf8").decode("cp850").replace("\n", "\r\n")
+    dump = dump.replace(b"en_US.utf8", b"de_DE.utf8").decode().replace("\n", "\r\n")
 
     before = load(dump.encode("utf-16"), "--database", "autre").partition("Chargement")[0]
     site.sql("ALTER ROLE autre SET work_mem = '7MB';")

@@ -14,7 +14,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
-from citadelle.base.progress import Steps, console, plain, warn
+from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.db.manage import valid_name
 from citadelle.commands.shared import available_cluster, cluster_lock, confirm, handle_errors
 
@@ -86,8 +86,6 @@ def db_load(
             raise CitadelleError(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
-        if page := dump.misread_code_page:
-            warn(f"PowerShell a lu ce dump en {page} : ses accents sont rétablis.")
         request = Request(cluster, dump, check, skip_unsupported)
         if whole:
             load_server.DumpallLoad(request).run(yes=yes, date_order=date_order.upper())

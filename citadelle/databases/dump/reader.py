@@ -1,7 +1,7 @@
 """Read the SQL of a dump file, whatever its format.
 
-pg_restore converts archives, in a container without a network. What Windows does to a text file is
-undone: byte order mark, UTF-16, CRLF and the console's code page.
+pg_restore converts archives, in a container without a network. A text file may have a byte order
+mark or CRLF, but is refused if PowerShell has damaged its accents.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import tarfile
 import time
 import zlib
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
@@ -32,10 +32,11 @@ from citadelle.databases.dump import dump_text, dumpall, encrypted, loader
 from citadelle.databases.dump.dump_text import Items
 from citadelle.databases.dump.load_job import Chunks, Report, with_progress
 from citadelle.model.env.identity import Identity
+from citadelle.model.parsing import text_files
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
-# The line of a pg_dump that gives its encoding, which a file with a byte order mark no longer has.
+# The line of a pg_dump that gives its encoding.
 ENCODING = re.compile(rb"(?i)SET client_encoding (?:=|TO) '([\w-]+)';")
 HEAD_LINES = 100
 WORK = "/tmp"  # noqa: S108  # in pg_restore's container
@@ -50,15 +51,9 @@ UNPACKED = f"tar --extract --directory=/tmp && exec {RESTORE} --file=- /tmp"
 # That volume's disk may hold etcd, so the copy must leave this many bytes free.
 SPARE_BYTES = 1 << 30
 
-BOM_CODECS = {
-    codecs.BOM_UTF8: "utf-8-sig",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
-# The code pages in which PowerShell's ">" may decode pg_dump's output, turning "é" into "├®".
-CODE_PAGES = ("cp850", "cp437", "cp1252")
-# What é, è, à, ç and their capitals become there, from UTF-8 (True) or from WIN1252 (False).
-MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
+BYTE_ORDER_MARKS = (codecs.BOM_UTF8, *text_files.UTF16_MARKS)
+# PowerShell's ">" decodes pg_dump's output in one of these code pages, turning "é" into "├®".
+CONSOLE_PAGES = ("cp850", "cp437", "cp1252")
 HEAD_CHARACTERS = 1000
 DUMP_AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
 
@@ -141,21 +136,16 @@ class DumpFile:
         with _opened(self.path, self.identity) as file:
             if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
                 return Kind.ARCHIVE
-            sql = text_lines(file, self.misread_code_page)
-            head = [line.rstrip() for line in islice(sql, HEAD_LINES)]
+            is_from_windows = _has_mark(file) or _is_dump_with_crlf(file)
+            head = [line.rstrip() for line in islice(text_lines(file), HEAD_LINES)]
+        if is_from_windows:
+            with _opened(self.path, self.identity) as file:
+                _refuse_powershell_damage(file)
         if not any(head) or b"\0" in b"".join(head):
             raise CitadelleError(
                 f"{self.path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?)."
             )
         return Kind.DUMPALL if dumpall.FIRST.encode() in head else Kind.SQL
-
-    @cached_property
-    def misread_code_page(self) -> str:
-        """The code page in which PowerShell misread the file, if it did."""
-        if self.path.is_dir():
-            return ""
-        with _opened(self.path, self.identity) as file:
-            return detect_code_page(file) if bom_codec(file) else ""
 
     @property
     def size(self) -> int:
@@ -204,7 +194,7 @@ class DumpFile:
                 script = f"exec {RESTORE} --file=- {_format(file)}"
                 yield from self._restore(script, lambda to: _send(file, to))
             else:
-                sql = text_lines(file, self.misread_code_page)
+                sql = text_lines(file)
                 yield from streams.blocks(file) if sql is file else sql
 
     def _restore(self, script: str, feed: streams.Feed, *mounts: Tmpfs | Volume) -> Chunks:
@@ -266,81 +256,80 @@ def _opened(
             ) from None
 
 
-def bom_codec(file: io.BufferedReader[Any]) -> str:
-    """Return the codec that a file's byte order mark names, if it has one."""
-    return next((codec for mark, codec in BOM_CODECS.items() if file.peek(3).startswith(mark)), "")
+def text_lines(file: io.BufferedReader[Any]) -> Iterator[bytes]:
+    """Return a file's lines as pg_dump wrote them; a file with a BOM is converted to UTF-8."""
+    has_crlf = _is_dump_with_crlf(file)
+    lines = _utf8_lines(file) if _has_mark(file) else file
+    return (line.replace(b"\r\n", b"\n") for line in lines) if has_crlf else lines
 
 
-def detect_code_page(file: io.BufferedReader[Any]) -> str:
-    """Return the code page in which a file with a BOM had its UTF-8 misread, or "".
-
-    Raises:
-        CitadelleError: when the text was misread and cannot be restored with certainty.
-    """
-    # Scores each code page that fits every line: the Western characters it gives, minus the others.
-    pages = dict.fromkeys(CODE_PAGES, 0)
-    damage = 0
-    utf8 = True
-    for number, line in enumerate(_decoded_lines(file)):
-        if not number and line.startswith(("PGDMP", "toc.dat")):
-            raise CitadelleError(f"PowerShell a abîmé cette archive. {DUMP_AGAIN}")
-        if line.isascii():
-            encoding = ENCODING.match(line.encode())
-            if encoding and encoding[1] != b"UTF8":
-                utf8 = False
-            continue
-        read = {page: _as_utf8(line, page) for page in pages}
-        pages = {page: pages[page] + _western_score(text) for page, text in read.items() if text}
-        damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
-    if any(score > 0 for score in pages.values()):
-        return max(pages, key=lambda page: pages[page])
-    if damage > 0 or any(pages.values()):
-        raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {DUMP_AGAIN}")
-    return ""
+def _has_mark(file: io.BufferedReader[Any]) -> bool:
+    return file.peek(1).startswith(BYTE_ORDER_MARKS)
 
 
-def _as_utf8(line: str, page: str) -> str:
+def _is_dump_with_crlf(file: io.BufferedReader[Any]) -> bool:
+    """Tell whether CRLF is to be converted; in the literals of a script, it may be intended."""
+    start = file.peek(1)
+    head = start.decode(text_files.codec(start), "ignore")[:HEAD_CHARACTERS]
+    return bool(re.search("-- PostgreSQL database (cluster )?dump\r\n", head))
+
+
+def _utf8_lines(file: io.BufferedReader[Any]) -> Iterator[bytes]:
     try:
-        return line.encode(page).decode()
-    except UnicodeError:
-        return ""
-
-
-def _western_score(text: str) -> int:
-    plain, known = (len(text.encode(codec, "ignore")) for codec in ("ascii", "cp1252"))
-    return (known - plain) - (len(text) - known)
-
-
-def _decoded_lines(file: io.BufferedReader[Any]) -> Iterator[str]:
-    try:
-        with io.TextIOWrapper(file, bom_codec(file), newline="\n") as text:
-            yield from text
+        with io.TextIOWrapper(file, text_files.codec(file.peek(1)), newline="\n") as text:
+            yield from map(str.encode, text)
     except UnicodeError:
         raise CitadelleError(
             f"Ce fichier est tronqué, ou mêle deux encodages. {DUMP_AGAIN}"
         ) from None
 
 
-def text_lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
-    """Return a file's lines as pg_dump wrote them; a file with a BOM is converted to UTF-8."""
-    codec = bom_codec(file)
-    # CRLF is converted only in a dump: in a script's literals it may be intended.
-    start = file.peek(1).decode(codec or "latin1", "ignore")
-    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD_CHARACTERS])
-    found = _recoded(_decoded_lines(file), page) if codec else file
-    return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
+def _refuse_powershell_damage(file: io.BufferedReader[Any]) -> None:
+    """Raise CitadelleError if a file from Windows no longer has the text that pg_dump wrote.
 
-
-def _recoded(text: Iterator[str], page: str) -> Iterator[bytes]:
-    # The encoding is replaced only among settings and comments: elsewhere the line may be data.
-    previous = b""
-    for line in text:
-        data = line.encode(page or "utf-8")
-        if previous.startswith((b"SET ", b"--")) or not previous:
-            data = (
-                ENCODING.sub(b"SET client_encoding = 'UTF8';", data)
-                if ENCODING.match(data)
-                else data
+    PowerShell damages every accent, whereas a database may hold a few damaged values of its own.
+    """
+    has_mark = _has_mark(file)
+    # SQL_ASCII passes UTF-8 through, but pg_dump itself writes no byte order mark.
+    unicode = ("UTF8", "UNICODE") if has_mark else ("UTF8", "UNICODE", "SQL_ASCII")
+    declared = "UTF8"
+    damaged = 0
+    intact = 0
+    for number, line in enumerate(text_lines(file)):
+        if number == 0 and line.startswith((CUSTOM, CONTENTS.encode())):
+            raise CitadelleError(f"PowerShell a abîmé cette archive. {DUMP_AGAIN}")
+        if line.isascii():
+            if found := ENCODING.match(line):
+                declared = found[1].decode().upper().replace("-", "")
+        elif has_mark and declared not in unicode:
+            raise CitadelleError(
+                f"Ce fichier se dit en {declared}, mais PowerShell ou un éditeur l'a réenregistré "
+                f"en Unicode, et a pu abîmer ses accents. {DUMP_AGAIN} S'ils sont intacts, il "
+                "suffit d'écrire UTF8 dans sa ligne « SET client_encoding »."
             )
-        previous = data if data.strip() else previous
-        yield data
+        elif _is_utf8(line) and (declared not in unicode or _is_misread(line.decode())):
+            damaged += 1
+        else:
+            intact += 1
+    if damaged and damaged >= intact:
+        raise CitadelleError(
+            "PowerShell a abîmé les accents de ce fichier. Refaites le dump par « pg_dump "
+            "--format=custom --file », sans « > »."
+        )
+
+
+def _is_misread(text: str) -> bool:
+    """Tell whether a text is what a Windows console makes of UTF-8."""
+    for page in CONSOLE_PAGES:
+        with suppress(UnicodeEncodeError):
+            if _is_utf8(text.encode(page)):
+                return True
+    return False
+
+
+def _is_utf8(data: bytes) -> bool:
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        return False
+    return True

@@ -177,10 +177,10 @@ def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
 
 def read(env_file: Path) -> Lines:
     """Return the file's variables as stored; raise CitadelleError for a line or a later format."""
-    content, guessed = _open(env_file)
+    content = text(env_file)
     if keyring.exists(Home(env_file.parent)):
         repository.refuse_conflict(env_file.name, content.encode())
-    found = parse_lines(content, guessed=guessed)
+    found = parse_lines(content)
     if found.format > FORMAT:
         raise NewerFormatError(
             f"Ce dossier est au format {found.format} ({FORMAT_VARIABLE}, dans {env_file.name}), "
@@ -198,12 +198,7 @@ def read(env_file: Path) -> Lines:
 
 
 def text(env_file: Path) -> str:
-    """Return the file's text with Unix line ends, whatever its encoding."""
-    return _open(env_file)[0]
-
-
-def _open(env_file: Path) -> tuple[str, bool]:
-    """Check that the file exists and is private, then decode it by :func:`spelling.decoded`."""
+    """Check that the file exists and is private, then return its text with Unix line ends."""
     encrypted = keyring.exists(Home(env_file.parent))
     if encrypted and not env_file.is_file():
         raise CitadelleError(f"{env_file.name} absent ; rien n'est régénéré. {keyring.RESTORE}")
@@ -222,7 +217,7 @@ def _open(env_file: Path) -> tuple[str, bool]:
             f"lancez « chmod 600 {shlex.quote(str(env_file))} »."
         )
     try:
-        content, guessed = spelling.decoded(text_files.read_bytes(env_file, LARGEST_BYTES))
+        content = text_files.read_text(env_file, LARGEST_BYTES)
     except OSError as error:
         raise CitadelleError(
             f"{env_file} illisible ({error.strerror}) : est-ce bien votre compte ?"
@@ -231,7 +226,7 @@ def _open(env_file: Path) -> tuple[str, bool]:
         if len(blanks[0]) > MOST_BLANKS:
             line = content.count("\n", 0, blanks.start()) + 1
             _refuse([f"ligne {line} : plus de {MOST_BLANKS} espaces de suite : ôtez-les"])
-    return content, guessed
+    return content
 
 
 def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
@@ -307,8 +302,8 @@ class Lines:
         return int(self.values.get(FORMAT_VARIABLE, LAST_UNNUMBERED_FORMAT))
 
 
-def parse_lines(text: str, *, guessed: bool = False) -> Lines:
-    """Parse the lines of a text; ``guessed`` means that its encoding is uncertain."""
+def parse_lines(text: str) -> Lines:
+    """Parse the lines of a text."""
     found = Lines()
     for name, binding in _bindings(text):
         raw, value = binding.original.string, binding.value
@@ -322,7 +317,7 @@ def parse_lines(text: str, *, guessed: bool = False) -> Lines:
             found.problems.append(f"ligne {line} : {name} est défini deux fois")
         elif name == FORMAT_VARIABLE and not re.fullmatch("[0-9]{1,9}", value):
             found.problems.append(f"ligne {line} : {name} : remettez le nombre qui y était")
-        elif ambiguity := _ambiguity(name, value, raw, guessed=guessed):
+        elif ambiguity := _ambiguity(name, value, raw):
             found.problems.append(f"ligne {line} : {name} : {ambiguity}")
         else:
             found.values[name], found.numbers[name] = value, line
@@ -356,12 +351,10 @@ def _expected(raw: str) -> str:
     return "attendu : NOM=valeur"
 
 
-def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
+def _ambiguity(name: str, value: str, raw: str) -> str:
     """Return why the parsed value may differ from what the operator meant, or an empty text."""
     if SWALLOWED.search(value):
         return "guillemet non fermé"
-    if guessed and not value.isascii() and name in FIELDS and FIELDS[name].metadata["verbatim"]:
-        return "accent dans un fichier qui n'est pas en UTF-8 : réenregistrez-le en UTF-8"
     bare = value.strip()
     typed = raw.partition("=")[2].strip()
     usual = len(bare) >= passwords.MIN_LENGTH and bool(passwords.PLAIN.fullmatch(bare))

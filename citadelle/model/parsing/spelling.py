@@ -1,8 +1,7 @@
-"""Normalise text that was typed by people, or saved by Windows or a word processor."""
+"""Normalise text that was typed by people, or changed by a word processor."""
 
 from __future__ import annotations
 
-import codecs
 import re
 import unicodedata
 from collections.abc import Collection
@@ -21,23 +20,6 @@ SYNONYMS = {
 # This matches C, POSIX or an ICU language tag (BCP 47), then the suffixes of a POSIX locale name,
 # which do not affect the sort order.
 LOCALE = re.compile(r"(c|posix|[a-z]{2,3}(?:[-_][a-z0-9]{1,8})*)(?:\.utf-?8)?(?:@euro)?")
-
-
-def decoded(content: bytes) -> tuple[str, bool]:
-    """Decode a file with Unix line ends; also return whether the encoding was guessed.
-
-    UTF-16 is detected by its byte order mark. A line that is not UTF-8 is read as Windows-1252.
-    """
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        content = content.decode("utf-16", "replace").encode()
-    lines, guessed = [], False
-    for line in content.removeprefix(codecs.BOM_UTF8).splitlines(keepends=True):
-        try:
-            lines.append(line.decode())
-        except UnicodeDecodeError:
-            lines.append(line.decode("cp1252", "replace"))
-            guessed = True
-    return re.sub(r"\r\n?", "\n", "".join(lines)), guessed
 
 
 def unquoted(value: str) -> str:

@@ -50,13 +50,13 @@ class InvalidError(Exception):
 
 
 def read_text(path: Path, limit: int, *, keep_spaces: bool = False) -> str:
-    """Return a file's text, whatever its encoding; no-break spaces become ordinary ones.
+    """Return a file's text, in which no-break spaces become ordinary ones.
 
     Raises:
         OSError: when the file cannot be read.
-        CitadelleError: when it has more bytes than the limit.
+        CitadelleError: when it has more bytes than the limit, or another encoding.
     """
-    text = spelling.decoded(text_files.read_bytes(path, limit))[0]
+    text = text_files.read_text(path, limit)
     return text if keep_spaces else spelling.SPACES.sub(" ", text)
 
 

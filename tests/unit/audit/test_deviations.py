@@ -120,7 +120,7 @@ TYPED = """- contrôle: xx-01
 """
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_file_typed_in_french_on_windows_is_read(tmp_path: Path, encoding: str) -> None:
     (file := _file(tmp_path)).write_bytes(TYPED.replace("\n", "\r\n").encode(encoding))
     justification = "« Parce que », dit le « comité »"

@@ -190,28 +190,47 @@ DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'ét
         DUMP.replace("\n", "\r\n").encode(),
         DUMP.replace("\n", "\r\n").encode("utf-16"),
         f"\ufeff{DUMP}".encode("utf-16-be"),
-        DUMP.replace("UTF8", "WIN1252").encode("utf-16"),
-        DUMP.encode().decode("cp850").replace("\n", "\r\n").encode("utf-16"),
-        DUMP.encode().decode("cp437").encode("utf-16"),
-        DUMP.encode().decode("cp1252").encode("utf-16"),
     ],
-    ids=range(8),
+    ids=range(4),
 )
 def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
-    """PowerShell decodes UTF-8 output with the console's code page."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
     assert reader.DumpFile(None, "", path).kind is reader.Kind.SQL
     assert b"".join(reader.DumpFile(None, "", path).chunks(lambda _: None)).decode() == DUMP
 
 
+@pytest.mark.parametrize("saved_as", ["utf-16", "utf-8-sig", "utf-8"])
+@pytest.mark.parametrize("console", ["cp850", "cp437", "cp1252"])
+@pytest.mark.parametrize(("declared", "codec"), [("UTF8", "utf-8"), ("WIN1252", "cp1252")])
+def test_a_dump_that_powershell_recoded_is_refused(tmp_path, declared, codec, console, saved_as):
+    """PowerShell decodes a program's output with the console's code page, and adds CRLF."""
+    text = DUMP.replace("UTF8", declared).encode(codec).decode(console)
+    (path := tmp_path / "x.sql").write_bytes(text.replace("\n", "\r\n").encode(saved_as))
+
+    with pytest.raises(CitadelleError, match=r"PowerShell .*accents"):
+        next(reader.DumpFile(None, "", path).chunks(lambda _: None))
+
+
+@pytest.mark.parametrize(
+    ("text", "codec"),
+    [
+        (DUMP.replace("€", "Ã©\n€"), "utf-8"),
+        (DUMP.replace("UTF8", "WIN1252"), "cp1252"),
+        (DUMP.replace("UTF8", "SQL_ASCII"), "utf-8"),
+    ],
+    ids=["a value that the database holds damaged", "WIN1252", "SQL_ASCII"],
+)
+def test_a_dump_that_pg_dump_wrote_on_windows_keeps_its_bytes(tmp_path, text, codec):
+    (path := tmp_path / "x.sql").write_bytes(text.replace("\n", "\r\n").encode(codec))
+
+    assert b"".join(reader.DumpFile(None, "", path).chunks(lambda _: None)) == text.encode(codec)
+
+
 @pytest.mark.parametrize(
     ("data", "said"),
     [
-        (
-            DUMP.replace("UTF8", "WIN1252").encode("cp1252").decode("cp850").encode("utf-16"),
-            "accents",
-        ),
+        (DUMP.replace("UTF8", "WIN1252").encode("utf-16"), "SET client_encoding"),
         ("PGDMP\1".encode("utf-16"), "archive"),
         (DUMP.encode("utf-16")[:-1], "tronqué"),
         (DUMP.removesuffix(END).encode(), "tronqué"),

@@ -11,7 +11,9 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
+from citadelle.databases.masking import mask_file
 from citadelle.model import env
+from citadelle.model.catalog import catalog_file
 from citadelle.model.env import env_file
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology import inventory
@@ -55,7 +57,6 @@ SAVED: dict[str, Callable[[str], bytes]] = {
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
     "cr": lambda text: text.replace("\n", "\r").encode(),
     "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "windows-1252": lambda text: text.encode("cp1252", "replace"),
     "decomposed": lambda text: unicodedata.normalize("NFD", text).encode(),
     "no-break spaces": lambda text: text.replace(" ", "\u00a0").encode(),
 }
@@ -134,6 +135,16 @@ def test_saved_machines_are_the_same(tmp_path: Path, save: Callable[[str], bytes
     (file := tmp_path / "machines.yml").write_bytes(save(factory.EXAMPLE))
 
     assert inventory.load(file) == inventory.parse(factory.EXAMPLE)
+
+
+@pytest.mark.parametrize("load", [env_file.load, inventory.load, catalog_file.text, mask_file.load])
+def test_file_in_another_encoding_is_told_how_to_be_saved(tmp_path: Path, load: Callable) -> None:
+    file = tmp_path / "fichier"
+    file.touch(0o600)
+    file.write_bytes("# base\n# société\n".encode("cp1252"))
+
+    with pytest.raises(CitadelleError, match=r"fichier, ligne 2 : .*Enregistrer sous.*UTF-8"):
+        load(file)
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from citadelle.model.env import encrypted_values, env_file, generation, keyring
 from citadelle.model.env.keyring import Keyring
 from citadelle.model.env.migration import reading
 from citadelle.model.env.migration.folder import Folder, Note
-from citadelle.model.parsing import spelling
+from citadelle.model.parsing import text_files
 
 
 def write(home: Home) -> Path:
@@ -104,7 +104,7 @@ def recode_former(home: Home, ring: Keyring, *, encrypted: bool) -> None:
     for partial in home.former_formats.glob("*/*.partial"):
         partial.unlink()
     for path in home.former_formats.glob(f"*/{home.env_file.name}"):
-        text = spelling.decoded(path.read_bytes())[0]
+        text = text_files.read_text(path, env_file.LARGEST_BYTES)
         lines = []
         for name, stored in env_file.parse_lines(text).values.items():
             value = stored

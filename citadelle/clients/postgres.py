@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 
 # These are a client's TLS request and the server's acceptance (PostgreSQL manual, 53.2.10).
@@ -19,7 +20,7 @@ CHECKPOINT_SECONDS = 1800
 # These options override the settings that databases.yml gives to an application's sessions.
 OPTIONS = (
     "-csearch_path= -cdatestyle=iso -cintervalstyle=postgres -cdefault_transaction_read_only=off "
-    r"-cdefault_transaction_isolation=read\\ committed"
+    r"-cdefault_transaction_isolation=read\ committed"
 )
 # This gives a client the first line of its input as password, which no command line then holds.
 WITH_PASSWORD = ("sh", "-c", 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"', "sh")
@@ -49,7 +50,7 @@ def psql_argv(topology: Topology, *, database: str = "postgres", user: str = "")
     """
     s = topology.settings
     options = OPTIONS if user else SUPERUSER_OPTIONS
-    other = f"dbname={quoting.conninfo(database)} client_encoding=UTF8 options='{options}'"
+    other = make_conninfo(dbname=database, client_encoding="UTF8", options=options)
     dbname = database if database == "postgres" else other
     return [
         "psql",

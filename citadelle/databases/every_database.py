@@ -9,10 +9,12 @@ import shlex
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import postgres
-from citadelle.model.parsing.quoting import conninfo, literal
+from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 
 # Runs SQL as the superuser in a database, and returns its rows.
@@ -105,7 +107,7 @@ def _with_one_psql(run: RunSql, query: str, names: Sequence[str]) -> dict[str, s
     # The variables are all set in `postgres`: another database's encoding may lack a character.
     variables = visits = ""
     for number, name in enumerate(names):
-        target = f"dbname={conninfo(name)} client_encoding=UTF8 options='{OPTIONS}'"
+        target = make_conninfo(dbname=name, client_encoding="UTF8", options=OPTIONS)
         variables += f"SELECT {literal(target)} AS base{number} \\gset\n"
         visits += f'\\connect -reuse-previous=on :"base{number}"\n{query};\n\\echo {separator}\n'
     outputs = run(variables + visits, "postgres").split(f"{separator}\n")

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import groupby
 
+from psycopg.conninfo import make_conninfo
 from rich.table import Table
 
 from citadelle import pki
@@ -85,16 +86,15 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
         hosts, port = topology.pgbouncer, settings.pgbouncer_port
     else:
         hosts, port = topology.haproxy, ports[path]
-    database = quoting.conninfo(pooled.get(path, database))
     limits = timeouts.of_clients(settings, bulk=True).libpq  # a script may hold a long COPY
-    options = " ".join(f"{name}={value}" for name, value in limits.items())
+    dsn = make_conninfo("", dbname=pooled.get(path, database), client_encoding="UTF8", **limits)
     return [
         f"--host={','.join(topology.present(hosts) or hosts)}",
         f"--port={port}",
         f"--username={user or owner}",
         # A bare name that contains "=" would be parsed as a connection string. Without a terminal,
         # psql would assume that its input is in the database's encoding.
-        f"--dbname=dbname={database} client_encoding=UTF8 {options}",
+        f"--dbname={dsn}",
     ]
 
 

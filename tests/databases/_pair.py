@@ -5,13 +5,14 @@ from dataclasses import dataclass, replace
 from types import SimpleNamespace
 
 import yaml
+from psycopg.conninfo import make_conninfo
 
 from citadelle.base.workspace import ROOT
 from citadelle.databases import role_settings
 from citadelle.databases.imports import subscription, workers
 from citadelle.model.catalog import Catalog, Database, Role
 from citadelle.model.catalog.secret_settings import SecretSetting
-from citadelle.model.parsing.quoting import conninfo, identifier, literal
+from citadelle.model.parsing.quoting import identifier, literal
 from tests.databases._server import BASE, OWNER, Server
 
 PREPARE = (ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8")
@@ -29,7 +30,9 @@ class LocalImport(subscription.Import):
     """An import whose source is in the same container, and whose log is a plain file."""
 
     def _dsn(self, name, _password):
-        return f"host=/run/postgresql port={SOURCE_PORT} user=citadelle dbname={conninfo(name)}"
+        return make_conninfo(
+            host="/run/postgresql", port=SOURCE_PORT, user="citadelle", dbname=name
+        )
 
     def _last_error(self):
         log = self.cluster.topology.sh("cat $PGDATA/log/*.json")

@@ -5,10 +5,11 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from psycopg.conninfo import make_conninfo
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.model.parsing.quoting import conninfo, identifier
+from citadelle.model.parsing.quoting import identifier
 from citadelle.recovery.restore import table_load, table_role
 from tests.databases._server import BASE, OWNER, until
 
@@ -59,7 +60,7 @@ class Database:
     def restore(self, table, now=NOW, first_lines=""):
         """Restore a table, and return the schemas that keep the former one."""
         port = self.server.settings.pg_port
-        dsn = f"port={port} user=loader dbname={conninfo(BASE)} client_encoding=UTF8"
+        dsn = make_conninfo(port=port, user="loader", dbname=BASE, client_encoding="UTF8")
         psql = engine.exec_command(self.server.name, *table_load.PSQL, "-d", dsn, stdin=True)
         surveyed = table_load.survey(self.source, table)
         return table_load.replace(self.source, surveyed, psql, first_lines, now)
@@ -67,7 +68,7 @@ class Database:
     def dump(self, database=BASE, *options):
         """Return the sorted lines of pg_dump, without the values of sequences."""
         script = 'pg_dump --encoding=UTF8 "$@" | grep -avE "^(.(un)?restrict|SELECT .*setval)"'
-        text = self.server.sh(script, f"--dbname=dbname={conninfo(database)}", *options)
+        text = self.server.sh(script, f"--dbname={make_conninfo(dbname=database)}", *options)
         return sorted(text.splitlines())
 
     def assert_as_it_was(self):

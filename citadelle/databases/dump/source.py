@@ -7,11 +7,12 @@ from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import IO
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.clients.postgres import OPTIONS
-from citadelle.model.parsing.quoting import conninfo
 from citadelle.model.topology import Topology
 
 # Docker keeps a command running after its client is gone, and pg_dump locks every table.
@@ -55,8 +56,12 @@ class Source:
     def argv(self, program: str, *options: str) -> list[str]:
         """Return the command line that runs a PostgreSQL client program on this database."""
         fixed = f" -clc_monetary={self.monetary} {FIXED}" if self.monetary else ""
-        dsn = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}{fixed}'"
-        dsn += f" application_name={self.mark}"
+        dsn = make_conninfo(
+            dbname=self.database,
+            client_encoding="UTF8",
+            options=OPTIONS + fixed,
+            application_name=self.mark,
+        )
         where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
         return [program, *where, f"--dbname={dsn}", *options]
 

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from urllib.parse import quote, urlencode
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.model.network import timeouts
 from citadelle.model.network.timeouts import ClientTimeouts
 from citadelle.model.parsing import quoting
@@ -147,9 +149,7 @@ class Target:
         """PDO's DSN. PDO appends a user and a connect_timeout of its own to it."""
         appended = ("user", "connect_timeout")
         given = {key: value for key, value in self.keywords.items() if key not in appended}
-        for key in ("dbname", "sslrootcert"):
-            given[key] = quoting.conninfo(str(given[key]))
-        return "pgsql:" + ";".join(f"{key}={value}" for key, value in given.items())
+        return "pgsql:" + ";".join(make_conninfo("", **{key: given[key]}) for key in given)
 
     @property
     def _hosts(self) -> str:

@@ -1,4 +1,4 @@
-"""Quote database and role names, and other values, for SQL, libpq, PgBouncer and a shell."""
+"""Quote database and role names, and other values, for SQL, PgBouncer and a shell."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import hashlib
 import re
 import shlex
 from collections.abc import Iterable
+
+from psycopg import sql
 
 # PostgreSQL's NAMEDATALEN - 1, and PgBouncer's MAX_DBNAME - 1.
 NAME_BYTES = 63
@@ -17,7 +19,7 @@ LISTS = ("search_path", "temp_tablespaces")
 
 def identifier(name: str) -> str:
     """Quote a name for SQL, pg_hba.conf and PgBouncer's hba file."""
-    return '"' + name.replace('"', '""') + '"'
+    return _quoted(sql.Identifier, name)
 
 
 def format_list(names: Iterable[str]) -> str:
@@ -38,13 +40,14 @@ def console_word(name: str) -> str:
 
 def literal(text: str) -> str:
     """Quote an SQL string literal, valid whatever standard_conforming_strings is."""
-    quoted = "'" + text.replace("'", "''").replace("\\", "\\\\") + "'"
-    return f"E{quoted}" if "\\" in text else quoted
+    return _quoted(sql.Literal, text).lstrip()
 
 
-def conninfo(value: str) -> str:
-    """Quote a value for libpq's ``key=value`` strings."""
-    return "'" + value.replace("\\", "\\\\").replace("'", "\\'") + "'"
+def _quoted(kind: type[sql.Identifier | sql.Literal], text: str) -> str:
+    # The names of a dump in SQL_ASCII may hold surrogates, which psycopg refuses. Latin-1 carries
+    # each byte through it unchanged.
+    carried = text.encode(errors="surrogatepass").decode("latin-1")
+    return kind(carried).as_string().encode("latin-1").decode(errors="surrogatepass")
 
 
 def shell_word(word: str) -> str:

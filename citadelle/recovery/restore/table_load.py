@@ -17,10 +17,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.base import call_log, shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
-from citadelle.model.parsing.quoting import conninfo, literal
+from citadelle.model.parsing.quoting import literal
 
 DESCRIBE = Path(__file__).with_name("table_describe.sql").read_text(encoding="ascii")
 SURVEY = Path(__file__).with_name("table_survey.sql").read_text(encoding="ascii")
@@ -114,9 +116,12 @@ class Source:
 
     def command(self, *argv: str) -> list[str]:
         """Return the command line of a PostgreSQL client that connects to it."""
-        dsn = (
-            f"host=/run/postgresql port={self.port} dbname={conninfo(self.database)} "
-            f"user={conninfo(self.owner)} client_encoding=UTF8"
+        dsn = make_conninfo(
+            host="/run/postgresql",
+            port=self.port,
+            dbname=self.database,
+            user=self.owner,
+            client_encoding="UTF8",
         )
         return engine.stream_command(self.container, *argv, f"--dbname={dsn}")
 

@@ -12,6 +12,8 @@ import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from psycopg.conninfo import make_conninfo
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.clients.oneoff import namespace
@@ -19,7 +21,7 @@ from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, role_settings
 from citadelle.databases.dump import loader
 from citadelle.databases.dump.load_state import LOADER
-from citadelle.model.parsing.quoting import conninfo, identifier, literal
+from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
 # config/postgresql/pg_hba.conf.j2 admits this role from the loopback only.
@@ -87,9 +89,14 @@ def secrets_sql(topology: Topology, owner: str) -> str:
 def command(topology: Topology, leader: str, database: str, *psql: str) -> list[str]:
     """Return the command that runs ``psql`` as the role, on the primary's loopback."""
     # No CA file is mounted: SCRAM with channel binding authenticates the server.
-    dsn = (
-        f"host=127.0.0.1 port={topology.settings.pg_port} dbname={conninfo(database)} user={ROLE} "
-        "sslmode=require channel_binding=require client_encoding=UTF8"
+    dsn = make_conninfo(
+        host="127.0.0.1",
+        port=topology.settings.pg_port,
+        dbname=database,
+        user=ROLE,
+        sslmode="require",
+        channel_binding="require",
+        client_encoding="UTF8",
     )
     container = loader.confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
     return container.command(*psql, f"--dbname={dsn}", stdin=True)

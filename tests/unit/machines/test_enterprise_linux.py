@@ -3,6 +3,8 @@
 import re
 import shutil
 import subprocess
+import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +19,13 @@ CORE = [*survey.MODULES.split(), *survey.PODMAN_MODULES.split()]
 TOOLS = "awk basename cat cmp cut dirname find grep head ls paste readlink sed sort timeout"
 # These are the paths of the machine that the scripts read.
 PATHS = re.compile(r"(?<![\w}$/.*-])(?=/(sys|etc|lib|run|opt|proc|usr)[/*\w])")
+
+
+@pytest.fixture
+def root():
+    """Return a folder whose path can be pasted into a script, as TMPDIR's may not."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        yield Path(folder)
 
 
 class Machine:
@@ -93,21 +102,21 @@ class Machine:
     ],
 )
 def test_survey_demands_iptables_modules_only_of_an_engine_that_uses_them(
-    tmp_path, kernel, programs, absent
+    root, kernel, programs, absent
 ):
-    assert Machine(tmp_path, kernel, *programs).absent_modules() == absent
+    assert Machine(root, kernel, *programs).absent_modules() == absent
 
 
-def test_survey_follows_the_engine_that_was_prepared(tmp_path):
-    machine = Machine(tmp_path, EL10, "dockerd", "podman")
+def test_survey_follows_the_engine_that_was_prepared(root):
+    machine = Machine(root, EL10, "dockerd", "podman")
     machine.write("etc/systemd/system/podman-citadelle.socket", "")
 
     assert machine.absent_modules() == []
 
 
-def test_docker_gets_the_modules_of_the_running_kernel_and_of_the_next(tmp_path):
+def test_docker_gets_the_modules_of_the_running_kernel_and_of_the_next(root):
     """Without a version, dnf would install only those of the repository's newest kernel."""
-    machine = Machine(tmp_path, EL10, "dockerd", "docker")
+    machine = Machine(root, EL10, "dockerd", "docker")
     machine.add_kernel(OLDER, CORE)
     machine.add_kernel(NEWER, CORE)
     wanted = [f"kernel-modules-extra-{kernel}" for kernel in (EL10, NEWER)]
@@ -116,32 +125,32 @@ def test_docker_gets_the_modules_of_the_running_kernel_and_of_the_next(tmp_path)
     assert machine.kernel_packages("docker") == wanted
 
 
-def test_variant_of_the_kernel_has_its_own_package(tmp_path):
-    machine = Machine(tmp_path, "6.12.0-211.22.1.el10_2.aarch64+64k", "dockerd", "docker")
+def test_variant_of_the_kernel_has_its_own_package(root):
+    machine = Machine(root, "6.12.0-211.22.1.el10_2.aarch64+64k", "dockerd", "docker")
     wanted = "kernel-64k-modules-extra-6.12.0-211.22.1.el10_2.aarch64"
     machine.write("offered", wanted)
 
     assert machine.kernel_packages("docker") == [wanted]
 
 
-def test_kernel_that_has_the_modules_needs_no_package(tmp_path):
-    machine = Machine(tmp_path, EL9)
+def test_kernel_that_has_the_modules_needs_no_package(root):
+    machine = Machine(root, EL9)
     machine.add_kernel(EL9, CORE + IPTABLES)
 
     assert machine.kernel_packages("docker") == []
 
 
-def test_modules_that_no_repository_has_are_named_before_any_change(tmp_path):
-    done = Machine(tmp_path, EL10).prepare("docker")
+def test_modules_that_no_repository_has_are_named_before_any_change(root):
+    done = Machine(root, EL10).prepare("docker")
 
     assert done.returncode == 2
     assert f"Docker demande kernel-modules-extra-{EL10}, qu'aucun dépôt" in done.stderr
 
 
 @pytest.mark.parametrize("kernel", [EL9, EL10])
-def test_podman_takes_neither_kernel_modules_nor_catatonit(tmp_path, kernel):
+def test_podman_takes_neither_kernel_modules_nor_catatonit(root, kernel):
     """Podman's package brings catatonit, whose own package is in a disabled repository on EL 9."""
-    assert Machine(tmp_path, kernel).packages("podman") == ["podman", "aardvark-dns", "nftables"]
+    assert Machine(root, kernel).packages("podman") == ["podman", "aardvark-dns", "nftables"]
 
 
 @pytest.mark.parametrize(
@@ -149,10 +158,10 @@ def test_podman_takes_neither_kernel_modules_nor_catatonit(tmp_path, kernel):
     [(EL10, "podman", True), (EL10, "docker", False), (EL9, "podman", False)],
 )
 def test_iptables_modules_are_loaded_only_for_an_engine_that_uses_them(
-    tmp_path, kernel, engine, enough
+    root, kernel, engine, enough
 ):
     """A hardened server may forbid them."""
-    machine = Machine(tmp_path, kernel)
+    machine = Machine(root, kernel)
     machine.add_kernel(kernel, CORE + IPTABLES)
     lines = (ROOT / "scripts/server/modules.conf").read_text("utf-8").splitlines()
     without_iptables = [line for line in lines if line not in IPTABLES]

@@ -125,6 +125,10 @@ def scalar(parse: Callable[[str], Value], node: Node) -> Value:
     """Parse a single value; the ValueError of ``parse`` becomes an InvalidError."""
     if not isinstance(node, ScalarNode):
         raise InvalidError(line(node), "une seule valeur attendue")
+    if "\0" in node.value:
+        raise InvalidError(
+            line(node), "caractère de contrôle « \\0 », que PostgreSQL refuse : ôtez-le"
+        )
     try:
         return parse(spelling.unquoted(node.value))
     except ValueError as problem:

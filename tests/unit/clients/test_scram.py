@@ -3,6 +3,7 @@
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from pgbouncer.console import Console
@@ -35,7 +36,8 @@ def from_workstation(link):
 
 
 def from_container(link):
-    Console(link, "postgres", "admin", PASSWORD)
+    with link.makefile("rwb") as stream:
+        Console(SimpleNamespace(makefile=lambda _: stream), "postgres", "admin", PASSWORD)
 
 
 @pytest.mark.parametrize("log_in", [from_workstation, from_container])

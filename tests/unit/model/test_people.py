@@ -93,7 +93,7 @@ def test_hba_limits_people_by_path_database_and_network(pooling):
 def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
     """The password is in one file per PostgreSQL, and the relay has the directory's name."""
     home = pki_home.issue(tmp_path)
-    (tmp_path / "annuaire.crt").write_text("autorité")
+    (tmp_path / "annuaire.crt").write_bytes((home.pki / "server" / "ca.crt").read_bytes())
     before, after = factory.cluster(home), factory.cluster(home, **SEARCH, databases=FILE)
     digests = delivery.digests(after)
     services = yaml.safe_load(compose.file(after.topology, digests))["services"]

@@ -2,6 +2,8 @@
 
 import pytest
 
+from citadelle.base.errors import CitadelleError
+from citadelle.model.catalog import catalog_file
 from citadelle.model.parsing.quoting import identifier, literal
 
 
@@ -17,3 +19,8 @@ from citadelle.model.parsing.quoting import identifier, literal
 )
 def test_text_is_quoted_whole(text, as_name, as_value):
     assert (identifier(text), literal(text)) == (as_name, as_value)
+
+
+def test_value_that_sql_cannot_hold_is_refused_when_it_is_read():
+    with pytest.raises(CitadelleError, match="ligne 2 : caractère de contrôle"):
+        catalog_file.parse('roles:\n  a: {settings: {application_name: "a\\0b"}}')

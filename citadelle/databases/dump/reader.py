@@ -54,6 +54,8 @@ SPARE_BYTES = 1 << 30
 BYTE_ORDER_MARKS = (codecs.BOM_UTF8, *text_files.UTF16_MARKS)
 # PowerShell's ">" decodes pg_dump's output in one of these code pages, turning "é" into "├®".
 CONSOLE_PAGES = ("cp850", "cp437", "cp1252")
+# It damages every accent, so this many lines that have one are enough to tell.
+JUDGED_LINES = 10_000
 HEAD_CHARACTERS = 1000
 DUMP_AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
 
@@ -307,6 +309,9 @@ def _refuse_powershell_damage(file: io.BufferedReader[Any]) -> None:
                 f"en Unicode, et a pu abîmer ses accents. {DUMP_AGAIN} S'ils sont intacts, il "
                 "suffit d'écrire UTF8 dans sa ligne « SET client_encoding »."
             )
+        elif damaged + intact >= JUDGED_LINES:
+            if not has_mark:  # with one, a later database may still declare another encoding
+                break
         elif _is_utf8(line) and (declared not in unicode or _is_misread(line.decode())):
             damaged += 1
         else:

@@ -309,14 +309,16 @@ class LockWatch:
         """Wait for psql's next line, for that long at most, and act on it."""
         if not select.select([self._psql.stdout], [], [], seconds)[0]:
             return
-        match self._psql.stdout.readline().decode().split():
+        line = self._psql.stdout.readline().decode()
+        if not line:
+            self._psql.communicate()
+            self._start()
+        # psql also prints an empty line when the first query is refused.
+        match line.split():
             case [pid, locks]:
                 end(Path("/proc") / pid, f"{locks} verrous quand ils manquaient")
             case ["again"]:  # in the same session, since a new one may not get in
                 self._ask()
-            case _:  # end of file
-                self._psql.communicate()
-                self._start()
 
 
 def main(postmaster: int, user: str, port: str) -> None:

@@ -36,6 +36,7 @@ CHOSEN = {
     "lc_numeric": "fr_FR.UTF-8",
     "lc_time": "fr_FR.UTF-8",
     "log_line_prefix": "%m ",
+    "log_statement_stats": None,  # PostgreSQL refuses it beside the three finer ones.
     "output_plugin_libraries": "pgoutput",
     "plpgsql.extra_errors": "too_many_rows",
     "plpgsql.extra_warnings": "all",

@@ -52,29 +52,36 @@ SESSION = re.compile(
 )
 # A session's temporary files, or a folder of them that its workers share, are named after it.
 TEMPORARY = re.compile(r"pgsql_tmp(\d+)\.")
-# PostgreSQL holds more locks than its settings say, so the first query asks it for a few locks for
-# each connection, until it refuses. Reading a shared catalog then fails too. The second query
-# therefore uses functions instead of views, and the governor sends a signal instead of calling
-# pg_terminate_backend().
-LOCKS = """
+# PostgreSQL holds more locks than its settings say, so this asks it for a few locks for each
+# connection. It prints nothing, and fails when the lock table is about to be full.
+PROBE = """
 SELECT FROM generate_series(1, 2 * current_setting('max_connections')::int) AS number
-HAVING count(pg_try_advisory_xact_lock_shared(-1, number)) = 0 \\watch 0.5
-WITH held AS (
-    SELECT pid, backend_type, count(*) AS locks,
-        sum(count(*)) OVER (PARTITION BY usesysid) AS of_role, sum(count(*)) OVER () AS of_all
-    FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
+HAVING count(pg_try_advisory_xact_lock_shared(-1, number)) = 0"""
+# Reading a shared catalog then fails too, so this uses functions instead of views, and the governor
+# sends a signal instead of calling pg_terminate_backend(). Locks are listed in the order of their
+# hash: the first ones are a fair sample, and reading them all would let HAProxy's checks fail.
+GREEDIEST = """
+WITH sample AS (SELECT (lock).* FROM (SELECT pg_lock_status() AS lock LIMIT 30000) AS listed),
+held AS (
+    SELECT pid, backend_type, count(*) / sum(count(*)) OVER () AS share,
+        sum(count(*)) OVER (PARTITION BY usesysid) AS of_role
+    FROM sample JOIN pg_stat_get_activity(NULL) USING (pid)
     WHERE NOT fastpath AND mode <> 'SIReadLock' GROUP BY pid, usesysid, backend_type
 )
-SELECT pid, locks FROM held
+SELECT pid || ' ' || ceil(100 * share) AS greediest FROM held
 WHERE backend_type = 'client backend'
-    -- The locks may have been released since the refusal.
-    AND of_all > current_setting('max_locks_per_transaction')::bigint
-        * current_setting('max_connections')::int * 3 / 4
     -- Locks that replay holds for the primary are no reason to end every small reader.
-    AND (NOT pg_is_in_recovery() OR locks > current_setting('max_locks_per_transaction')::int)
-ORDER BY of_role DESC, locks DESC LIMIT 1;
-SELECT pg_sleep(0.2) \\gset
-\\echo again
+    AND (NOT pg_is_in_recovery() OR share * current_setting('max_connections')::int > 1)
+ORDER BY of_role DESC, share DESC LIMIT 1"""
+# The second probe spares the session if the locks were released since the first one failed.
+LOCKS = rf"""
+\set greediest
+{PROBE} \watch 0.5
+{GREEDIEST} \gset
+{PROBE};
+\if :ERROR \echo :greediest \endif
+SELECT pg_sleep(0.2) \gset
+\echo again
 """
 # PgBouncer shows a certificate, and only in a transaction pool does the name of an application end
 # with an address but no port (docker/extension/settings.c). Such a session has no client while it
@@ -313,10 +320,10 @@ class LockWatch:
         if not line:
             self._psql.communicate()
             self._start()
-        # psql also prints an empty line when the first query is refused.
+        # psql also prints an empty line when the probe fails.
         match line.split():
-            case [pid, locks]:
-                end(Path("/proc") / pid, f"{locks} verrous quand ils manquaient")
+            case [pid, percent]:
+                end(Path("/proc") / pid, f"{percent} % des verrous quand ils manquaient")
             case ["again"]:  # in the same session, since a new one may not get in
                 self._ask()
 

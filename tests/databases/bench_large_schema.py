@@ -1,12 +1,15 @@
 """Time each command that walks a schema, beside the stock tools, at 2,000 and 20,000 tables.
 
-It prints figures and asserts no timing: pytest -s -m "" tests/databases/bench_large_schema.py
+It also measures an idle cluster and `trace`. It prints figures and asserts no timing:
+pytest -s -m "" tests/databases/bench_large_schema.py
 """
 
 import os
 import re
 import shutil
+import statistics
 import subprocess
+import time
 from pathlib import Path
 
 import pyrage
@@ -14,11 +17,14 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from citadelle.deploy import images
+from citadelle.lab.bench import cpu
 from tests import operator
 from tests.confined import Confined
+from tests.databases.bench_trail import test_trace_against_grep  # noqa: F401
 from tests.databases.bench_transfers import measured
 
 SCHEMA = Path(__file__).with_name("_large_schema.sql")
+IDLE_SECONDS = 60
 DECLARED = "databases:\n  erp: {%s}\n  stock: {}\n"
 TRACED = "trace_reads: [public.patients], trace_writes: [public.patients]"
 PROFILES = (
@@ -52,6 +58,19 @@ class Bench:
             return
         ratio = f" | {seconds / against[1]:.2f} x {against[0]}" if against else ""
         print(f"\n{self.tables} tables | {title} | {seconds:.1f} s | {memory} MiB{ratio}")
+
+
+def test_idle_cluster(site):
+    topology = site.cluster.topology
+    meter = cpu.Meter(topology, {"all": tuple(one.name for one in topology.containers)})
+    before = meter.read()["all"]
+    time.sleep(IDLE_SECONDS)
+    used = (meter.read()["all"] - before) / 1e6
+    print(f"\nidle cluster | {used / IDLE_SECONDS:.0%} of a core")
+    for task in ("status", "plan"):
+        argv, variables = operator.argv(task), operator.environment(site.home)
+        seconds = statistics.median(measured(argv, variables)[0] for _ in range(5))
+        print(f"idle cluster | {task} | {seconds:.2f} s")
 
 
 @pytest.mark.parametrize("tables", [2000, 20_000])

@@ -1,97 +1,95 @@
 # etcd.yml : configuration du membre etcd1 (centre de données : dc1).
-# etcd garde la seule vérité sur « qui est le primaire » : un verrou (bail) que Patroni tient.
-# Fichier généré depuis config/etcd/etcd.yml.j2 ; ne pas modifier ici, mais le modèle ou .env.
+# etcd garde le verrou qui désigne le primaire, et que Patroni renouvelle.
+# Ce fichier est généré depuis config/etcd/etcd.yml.j2 : modifiez ce modèle ou .env.
 
-# Nom du membre, unique dans le quorum ; il doit figurer tel quel dans initial-cluster.
+# Ce nom désigne le membre ; il est unique, et figure tel quel dans initial-cluster.
 name: etcd1
-# Répertoire des données : un volume propre à ce membre, conservé par « invoke down ».
+# Les données sont dans un volume propre à ce membre, que « invoke down » conserve.
 data-dir: /var/lib/citadelle/etcd
 
-# --- Entre membres (plan « dcs-peer ») ---------------------------------------------------
-# Adresse d'écoute pour les autres membres : celle du réseau « dcs » seulement. 0.0.0.0
-# ouvrirait aussi toute interface ajoutée plus tard.
+# --- Échanges entre les membres ----------------------------------------------------------
+# etcd n'écoute les autres membres que sur le réseau « dcs ». 0.0.0.0 ouvrirait aussi toute interface ajoutée ensuite.
 listen-peer-urls: https://10.209.64.11:2380
-# Adresse que les autres membres emploient : un nom, car le certificat se vérifie sur ce nom.
+# Les autres membres joignent celui-ci à cette adresse, sous le nom que porte son certificat.
 initial-advertise-peer-urls: https://etcd1:2380
-# Composition de départ : la perte d'une minorité des membres laisse la majorité.
+# Ces membres forment le cluster à sa création. etcd fonctionne tant que la majorité d'entre eux répond.
 initial-cluster: etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
-# Jeton propre au cluster : deux clusters ne peuvent pas se mélanger par erreur.
+# Ce jeton, propre au cluster, empêche les membres de deux clusters de se mélanger à leur création.
 initial-cluster-token: citadelle
-# « new » ne sert qu'au tout premier démarrage ; ensuite, data-dir fait foi et cette valeur
-# est ignorée.
+# « new » crée un cluster au premier démarrage. Cette valeur est ignorée dès que data-dir contient des données.
 initial-cluster-state: new
 peer-transport-security:
-  # Certificat et clé de ce membre ; ils servent dans les deux sens (serveur et client).
+  # Ce membre présente ce certificat aux autres, comme serveur et comme client, et utilise cette clé.
   cert-file: /etc/citadelle/tls/dcs-peer.crt
   key-file: /etc/citadelle/tls/dcs-peer.key
-  # Autorité propre aux membres : aucun certificat d'un autre plan n'entre ici.
+  # Le certificat d'un autre membre doit être signé par l'autorité « dcs-peer », qui ne sert qu'à eux.
   trusted-ca-file: /etc/citadelle/tls/ca-dcs-peer.crt
-  # Exiger un certificat : sans cela, toute machine du réseau pourrait parler Raft.
+  # Un certificat est exigé de chaque membre : sans cela, toute machine du réseau pourrait participer au consensus.
   client-cert-auth: true
-  # Nom que le certificat du pair doit porter en plus de son nom de machine : un certificat de
-  # la bonne autorité, mais d'un autre usage, est refusé.
+  # Ce certificat doit aussi porter ce nom, commun à tous les membres. Un certificat émis pour un autre
+  # usage est refusé.
   allowed-hostname: [etcd-peer]
 
-# --- Pour Patroni et l'exploitant (plan « dcs-client ») ----------------------------------
-# Adresses d'écoute : le réseau « dcs », et la boucle locale pour le contrôle de santé.
+# --- Accès de Patroni et de l'exploitant -------------------------------------------------
+# etcd écoute ses clients sur le réseau « dcs », et sur la boucle locale pour son contrôle de santé.
 listen-client-urls: https://10.209.64.11:2379,https://127.0.0.1:2379
-# Adresse annoncée aux clients : le nom que porte le certificat.
+# etcd annonce cette adresse à ses clients, sous le nom que porte son certificat.
 advertise-client-urls: https://etcd1:2379
-# Mesures pour la supervision, sur un port à elles : qui les lit n'atteint pas les clés. Même certificat exigé.
+# La supervision lit les métriques sur ce port, qui exige un certificat client et ne donne pas accès aux clés.
 listen-metrics-urls: https://10.209.64.11:20016
 client-transport-security:
-  # Certificat sans nom commun (CN), aux deux usages : la passerelle JSON d'etcd s'appelle
-  # elle-même avec ce certificat, et un CN y vaudrait identité.
+  # etcd présente ce certificat à ses clients, et utilise cette clé. Son CN est vide, car la passerelle JSON d'etcd s'en
+  # sert aussi comme certificat client, où un CN désignerait un compte.
   cert-file: /etc/citadelle/tls/dcs-server.crt
   key-file: /etc/citadelle/tls/dcs-server.key
-  # Autorité des clients d'etcd ; elle n'émet que des certificats au CN vide, car etcd prend
-  # le CN d'un client pour un utilisateur connecté SANS mot de passe (CN=root serait root).
+  # Le certificat d'un client doit être signé par l'autorité « dcs-client ». Elle n'émet que des CN vides, car etcd
+  # connecte sans mot de passe le compte que nomme le CN, même root.
   trusted-ca-file: /etc/citadelle/tls/ca-dcs-client.crt
-  # Exiger un certificat, en plus de l'utilisateur et du mot de passe.
+  # Un certificat est exigé de chaque client, en plus de son compte et de son mot de passe.
   client-cert-auth: true
-# TLS 1.3 au moins : tous les clients sont les nôtres, rien d'ancien à ménager. (Ne pas ajouter
-# cipher-suites : etcd refuse de démarrer avec les deux.)
+# Seul TLS 1.3 est accepté, car tous les clients sont ceux du cluster. N'ajoutez pas cipher-suites :
+# etcd refuserait de démarrer.
 tls-min-version: TLS1.3
 
-# --- Jetons d'authentification -----------------------------------------------------------
-# Jeton opaque, gardé en mémoire par chaque membre ; Patroni se reconnecte de lui-même quand
-# il expire. Rien à protéger sur disque, contrairement à une clé de signature JWT.
+# --- Authentification --------------------------------------------------------------------
+# Les jetons de session sont aléatoires et gardés en mémoire : il n'y a pas de clé de signature JWT à protéger. Patroni
+# se reconnecte quand le sien expire.
 auth-token: simple
-# Coût du hachage des mots de passe : le plus bas, 1 ms au lieu de 60. Qui a volé un certificat en ferait
-# calculer sans fin, et les nôtres sont tirés au sort : les deviner ne devient pas possible pour autant.
+# Le hachage des mots de passe a le coût minimal (1 ms au lieu de 60), contre le déni de service. Les mots de passe sont
+# aléatoires, et restent donc impossibles à deviner.
 bcrypt-cost: 4
 
-# --- Rythme ------------------------------------------------------------------------------
-# Heartbeat du leader vers les followers, en millisecondes : environ l'aller-retour réseau le plus
-# long. 200 ms couvre un lien entre deux centres de données.
+# --- Délais ------------------------------------------------------------------------------
+# Le leader envoie un heartbeat toutes les 200 ms, ce qui couvre l'aller-retour entre deux centres de données.
 heartbeat-interval: 200
-# Délai sans battement avant une élection, en millisecondes : au moins dix battements. Plus
-# court, un membre lent déclenche des élections pour rien ; plus long, la bascule attend.
+# Une élection commence après 2000 ms sans heartbeat, soit dix intervalles. Un délai plus court causerait des élections
+# inutiles, et un délai plus long retarderait le failover.
 election-timeout: 2000
 
 # --- Entretien ---------------------------------------------------------------------------
-# Compactage automatique de l'historique (désactivé par défaut !) : sans lui la base grossit
-# jusqu'au quota, puis etcd passe en lecture seule et Patroni rétrograde le primaire.
+# L'historique des clés est compacté périodiquement. Sans cela, la base grossirait jusqu'à son quota, et etcd refuserait
+# les écritures.
 auto-compaction-mode: periodic
-# On garde une heure d'historique : bien plus que ce que Patroni relit.
+# Le compactage garde une heure d'historique, bien plus que Patroni n'en relit.
 auto-compaction-retention: "1h"
-# Taille maximale de la base : 64 Mio ; celle de Patroni en prend moins de 16. Créer un bail ne demande qu'un
-# certificat, et chaque bail prend vingt fois plus de mémoire que de base : ce quota les arrête avant
-# que la mémoire manque aux membres. Patroni garde alors son primaire, mais ne peut plus en changer.
+# La base est limitée à 64 Mio, dont Patroni utilise moins de 16. Un certificat suffit pour créer des baux, qui occupent
+# vingt fois plus de mémoire que de base : ce quota les arrête avant que la mémoire manque. Une fois le quota atteint,
+# Patroni garde son primaire, mais ne peut plus en changer.
 quota-backend-bytes: 67108864
-# Au démarrage, comparer ses données à celles des autres membres : une corruption se voit
-# avant de servir.
+# Au démarrage, le membre compare ses données à celles des autres, pour détecter une corruption avant de servir.
 experimental-initial-corrupt-check: true
-# Comparer les empreintes à chaque compactage : détecte une divergence entre membres.
+# Le leader compare les sommes de contrôle que les membres calculent au compactage, pour détecter une divergence.
 experimental-compact-hash-check-enabled: true
-# Toutes les minutes ; dans ce fichier, etcd veut des nanosecondes.
+# Cette comparaison a lieu chaque minute ; la durée s'écrit ici en nanosecondes.
 experimental-compact-hash-check-time: 60000000000
 
-# --- Journal et observation --------------------------------------------------------------
-# Journal en JSON sur la sortie d'erreur, lu par « invoke logs » ; et sur la sortie standard, que l'image
-# mène au fichier que garde un conteneur « -log » (docs/trace.md).
+# --- Journal et diagnostic ---------------------------------------------------------------
+# Le journal est écrit par la bibliothèque zap, à raison d'un objet JSON par ligne.
 logger: zap
+# Le journal garde les informations, les avertissements et les erreurs, sans les messages de débogage.
 log-level: info
+# Le journal va sur la sortie d'erreur, que lit « invoke logs », et sur la sortie standard, que l'image redirige vers un
+# fichier conservé.
 log-outputs: [stderr, stdout]
-# Pas de profileur : il donnerait la mémoire du processus à qui a un certificat.
+# Le profileur est désactivé, car tout détenteur d'un certificat pourrait y examiner le processus.
 enable-pprof: false

@@ -1,70 +1,71 @@
 # patroni.yml : configuration de Patroni sur pg3 (centre de données : dc2).
-# Patroni démarre PostgreSQL, tient le verrou du primaire dans etcd et décide des bascules.
-# Fichier généré depuis config/patroni/patroni.yml.j2 ; il contient des secrets (mode 0400).
+# Patroni démarre PostgreSQL, tient le verrou du primaire dans etcd et décide des failovers.
+# Ce fichier est généré depuis config/patroni/patroni.yml.j2. Il contient des secrets (mode 0400).
 
-# Nom du cluster dans etcd ; les clés vivent sous /service/citadelle/.
+# Ce nom désigne le cluster dans etcd (CLUSTER_NAME).
 scope: citadelle
-# Préfixe des clés ; le rôle « patroni » d'etcd n'a de droits que sous <namespace>/<scope>/.
+# Les clés du cluster sont sous /service/citadelle/, le seul préfixe ouvert au compte « patroni » d'etcd.
 namespace: /service/
-# Nom de ce membre, unique dans le cluster.
+# Ce nom désigne le nœud ; il est unique dans le cluster.
 name: pg3
 
 log:
-  # Niveau de détail ; DEBUG écrirait les requêtes HTTP avec leurs en-têtes.
+  # Le journal s'arrête au niveau INFO, car DEBUG écrirait les requêtes HTTP avec leurs en-têtes.
   level: INFO
-  # Une ligne par battement identique serait illisible : on ne garde que les changements.
+  # Le message d'état de chaque cycle n'est écrit que s'il diffère du précédent.
   deduplicate_heartbeat_logs: true
 
 # --- API REST ----------------------------------------------------------------------------
 restapi:
-  # Boucle locale seulement : la passerelle du pod (pg3-gw) est le seul accès. Cinq
-  # connexions muettes suffisent à figer ce serveur (patroni#3705) : la passerelle les coupe.
+  # L'API n'écoute que sur la boucle locale, derrière la passerelle pg3-gw. Celle-ci coupe les connexions
+  # inactives, qui suffiraient à bloquer Patroni (patroni#3705).
   listen: 127.0.0.1:8008
-  # Adresse annoncée aux autres membres : la passerelle, sous le nom de son certificat.
+  # Les autres nœuds joignent l'API à cette adresse : c'est la passerelle, sous le nom que porte son certificat.
   connect_address: pg3:8008
-  # Certificat de ce serveur (plan « rest », nom « localhost »).
+  # L'API présente ce certificat, signé par l'autorité « rest », et utilise cette clé.
   certfile: /etc/citadelle/tls/rest-server.crt
   keyfile: /etc/citadelle/tls/rest-server.key
-  # Autorité des certificats clients acceptés.
+  # L'API n'accepte que les certificats clients signés par cette autorité.
   cafile: /etc/citadelle/tls/ca-rest.crt
-  # Exiger un certificat pour TOUTE requête, lecture comprise : GET /config montre les
-  # paramètres, et l'authentification Basic ne protège jamais les lectures.
+  # Toute requête exige un certificat, car le mot de passe ne protège pas les lectures, comme GET /config.
   verify_client: required
-  # Authentification Basic, en plus du certificat, pour ce qui modifie l'état.
   authentication:
+    # Une requête qui modifie l'état du cluster exige aussi ce compte et ce mot de passe.
     username: "patroni_rest"
     password: "fictif.PATRONI_REST_PASSWORD.0123456789"
-  # Fils d'exécution du serveur : plus que de contrôles de santé simultanés.
+  # L'API traite 20 requêtes à la fois (5 par défaut), soit plus que les 15 que la passerelle laisse passer.
   thread_pool_size: 20
-  # File d'attente des connexions : 5 par défaut, trop peu pour les répartiteurs.
+  # Jusqu'à 64 connexions attendent d'être acceptées ; les 5 par défaut ne suffisent pas aux contrôles de santé.
   request_queue_size: 64
-  # L'en-tête « Server » n'annonce que le nom du produit, pas les versions.
+  # L'en-tête HTTP « Server » donne le nom de Patroni, sans numéro de version.
   server_tokens: productonly
 
-# Comment Patroni (et patronictl) appelle l'API REST des autres membres : sans ce certificat,
-# « verify_client: required » casserait l'élection.
+# Cette section règle les appels de Patroni à l'API REST des autres nœuds.
 ctl:
+  # Patroni présente ce certificat client et utilise cette clé. Sans eux, ses appels d'élection seraient refusés.
   certfile: /etc/citadelle/tls/rest-client.crt
   keyfile: /etc/citadelle/tls/rest-client.key
+  # Le certificat du nœud appelé doit être signé par cette autorité.
   cacert: /etc/citadelle/tls/ca-rest.crt
-  # Ne jamais se dispenser de vérifier le nom du serveur.
+  # La vérification de ce certificat et de son nom reste active.
   insecure: false
 
 # --- etcd --------------------------------------------------------------------------------
 etcd3:
-  # Tous les membres, le plus proche d'abord : Patroni passe au suivant quand l'un ne répond pas.
+  # Patroni connaît tous les membres d'etcd, le plus proche en premier, et passe au suivant si l'un ne répond pas.
   hosts: ["etcd3:2379", "etcd1:2379", "etcd2:2379"]
-  # TLS obligatoire.
+  # Les échanges avec etcd sont chiffrés par TLS.
   protocol: https
-  # Autorité du plan « dcs-client », certificat au CN vide (voir etcd.yml) et sa clé.
+  # Le certificat d'etcd doit être signé par cette autorité.
   cacert: /etc/citadelle/tls/ca-dcs-client.crt
+  # Patroni présente ce certificat client et utilise cette clé. Son CN est vide, car etcd y lirait un nom de compte.
   cert: /etc/citadelle/tls/dcs-client.crt
   key: /etc/citadelle/tls/dcs-client.key
-  # Utilisateur limité au préfixe du cluster.
+  # Patroni se connecte avec ce compte, limité aux clés du cluster, et ce mot de passe.
   username: patroni
   password: "fictif.ETCD_PATRONI_PASSWORD.0123456789"
-  # Les PostgreSQL du cluster, et où les joindre : etcd dit seulement comment ils vont. Qui y
-  # écrirait une autre adresse recevrait sinon les mots de passe de Patroni.
+  # Cette table donne l'adresse de PostgreSQL (conn_url) et de l'API REST (api_url) de chaque nœud. Patroni ignore les
+  # adresses lues dans etcd : un intrus qui y écrirait la sienne recevrait les mots de passe.
   members:
     pg1:
       conn_url: postgres://pg1:5432/postgres
@@ -93,291 +94,358 @@ etcd3:
     pg9:
       conn_url: postgres://pg9:5432/postgres
       api_url: https://pg9:8008/patroni
-  # Configuration partagée. Patroni l'écrit dans etcd au premier démarrage, puis l'y relit ; « invoke
-  # up » la remet à ces valeurs si .env a changé. De ce qu'il relit, il ne retient que ces réglages
-  # et la pause : ni un autre nom, ni autre chose qu'un nombre ou un mot (docker/overrides/etcd3.py).
+  # Cette configuration est partagée par tous les nœuds. Patroni l'écrit dans etcd au premier démarrage, et
+  # « invoke up » l'y met à jour. La configuration lue dans etcd est filtrée : seuls ces réglages et la pause sont
+  # retenus, avec un nombre ou un mot pour valeur (docker/overrides/etcd3.py).
   shared: &shared
-    # Durée du bail du primaire, en secondes : sans renouvellement, une élection commence.
+    # Le bail du primaire dure ce nombre de secondes (PATRONI_TTL). S'il n'est pas renouvelé, une élection commence.
     ttl: 30
-    # Pause entre deux tours de la boucle de Patroni, en secondes.
+    # Patroni attend ce nombre de secondes entre deux cycles de surveillance (PATRONI_LOOP_WAIT).
     loop_wait: 10
-    # Temps laissé à etcd et à PostgreSQL pour répondre avant de renoncer, en secondes.
+    # Patroni réessaie un appel à etcd ou à PostgreSQL pendant ce nombre de secondes (PATRONI_RETRY_TIMEOUT). Une coupure
+    # plus courte ne rétrograde pas le primaire.
     retry_timeout: 10
-    # Retard maximal, en octets, d'un réplica encore promouvable en mode asynchrone.
+    # Un réplica qui a plus de 1 Mio de WAL de retard ne participe pas à l'élection de Patroni.
     maximum_lag_on_failover: 1048576
-    # Un PostgreSQL mort n'est pas relancé sur place si un réplica synchrone peut prendre la suite.
+    # Avec 0, l'arrêt brutal de PostgreSQL déclenche aussitôt un failover, si un réplica peut être promu.
     primary_start_timeout: 0
-    # Secondes de silence d'un primaire après lesquelles son réplica synchrone lui succède, sans
-    # attendre la fin du bail (docs/succession.md) ; 0 : jamais. Lu par l'agent de failover de chaque pod.
+    # L'agent de failover promeut le réplica synchrone après ce nombre de secondes sans réponse du primaire, sans attendre
+    # la fin du bail (SUCCESSION_SECONDS). La valeur 0 désactive ce failover rapide.
     succession_seconds: 2
-    # De même quand sa machine ne répond plus du tout : elle n'est peut-être que suspendue.
+    # L'agent attend ce nombre de secondes quand la machine du primaire ne répond plus du tout, car elle n'est peut-être que
+    # suspendue (SILENT_MACHINE_SECONDS).
     silent_machine_seconds: 8
-    # Réplication synchrone : un commit acquitté est sur deux nœuds, donc jamais perdu.
+    # La réplication est synchrone, et Patroni ne promeut de lui-même qu'un réplica qui a tous les commits acquittés.
     synchronous_mode: true
-    # Nombre de réplicas dont un commit attend l'accord : un, du centre préféré d'abord ; avec
-    # REMOTE_REPLICATION=synchrone, de quoi en compter toujours un dans un autre centre. Quand l'un
-    # tombe, un autre prend sa place, ou le commit se contente de ceux qui restent.
+    # Un commit attend ce nombre de réplicas : un seul, ou, avec REMOTE_REPLICATION=synchrone, assez pour que l'un d'eux
+    # soit dans un autre centre. Un réplica perdu est remplacé par un autre, s'il en reste.
     synchronous_node_count: 1
-    # SYNCHRONOUS_STRICT. Avec « true », les commits attendent un réplica, même distant. Avec « false », un
-    # primaire sans réplica continue seul, et aucun nœud ne peut alors le remplacer.
+    # Avec « true », les commits attendent tant qu'il n'y a aucun réplica (SYNCHRONOUS_STRICT). Avec « false », le primaire
+    # continue seul, et aucun nœud ne peut alors le remplacer.
     synchronous_mode_strict: true
-    # Patroni supprime les emplacements de réplication qu'il ne connaît pas, sauf ceux-ci : les vôtres, avec
-    # wal_level=logical.
     ignore_slots:
+      # Patroni ne touche pas aux slots de réplication logique, alors qu'il supprime les autres slots qu'il ne connaît pas.
       - type: logical
     postgresql:
-      # Rembobiner plutôt que recopier, et emplacements de réplication pour chaque membre.
+      # Un ancien primaire redevient réplica par pg_rewind, sans être recopié en entier.
       use_pg_rewind: true
+      # Chaque réplica a un slot de réplication, qui retient le WAL dont il a encore besoin.
       use_slots: true
-      # Paramètres que Patroni n'accepte que d'ici : ils doivent être égaux sur tous les nœuds.
+      # Patroni ne lit ces paramètres de PostgreSQL que dans etcd, pour qu'ils soient égaux sur tous les nœuds. PG_SETTINGS
+      # peut changer ceux qui suivent wal_log_hints.
       parameters:
+        # PostgreSQL accepte au plus ce nombre de connexions (PG_MAX_CONNECTIONS).
         max_connections: 200
-        # Nécessaire à pg_rewind même sans sommes de contrôle.
+        # Les changements des hint bits sont écrits dans le WAL : pg_rewind fonctionne ainsi même sans sommes de contrôle.
         wal_log_hints: "on"
-        # PG_SETTINGS change les suivants. wal_keep_size est en Mio : Patroni l'écrit toujours dans
-        # postgresql.conf, qui l'emporte sur postgresql.base.conf.
+        # PostgreSQL sert au plus ce nombre de connexions de réplication : réplicas, copies et CDC.
         max_wal_senders: 10
+        # PostgreSQL garde au plus ce nombre de slots de réplication, physiques ou logiques.
         max_replication_slots: 10
+        # Les requêtes parallèles et les extensions ont ce nombre de processus d'arrière-plan.
         max_worker_processes: 8
+        # PREPARE TRANSACTION garde au plus ce nombre de transactions ; 0 le désactive.
         max_prepared_transactions: 0
+        # La table des verrous prévoit ce nombre d'objets par session, pour les grands schémas.
         max_locks_per_transaction: 1024
+        # Chaque nœud garde au moins ce nombre de Mio de WAL, pour les réplicas en retard.
         wal_keep_size: 256
+        # « replica » suffit aux réplicas et aux sauvegardes ; « logical » permet aussi les slots logiques.
         wal_level: "replica"
+        # Avec « on », PostgreSQL enregistre l'heure du commit de chaque transaction.
         track_commit_timestamp: "off"
 
 # --- Premier démarrage du cluster --------------------------------------------------------
 bootstrap:
-  # Ce qu'il écrit alors dans etcd : la configuration partagée, ci-dessus.
+  # Au premier démarrage, Patroni écrit dans etcd la configuration partagée définie plus haut.
   dcs: *shared
-  # Options d'initdb.
+  # Ces options d'initdb valent pour les bases du système ; chaque base d'application a son encodage et sa locale.
   initdb:
-    # Jeu de caractères de toutes les bases.
+    # Les textes sont encodés en UTF-8.
     - encoding: UTF8
-    # Classement « C.UTF-8 » intégré à PostgreSQL : identique sur tous les nœuds, quelle que
-    # soit la version de la libc (un index ne se corrompt pas à la mise à jour du système).
+    # Le tri est celui qu'intègre PostgreSQL : une mise à jour de la libc ne peut donc pas corrompre un index.
     - locale-provider: builtin
+    # Ce tri suit l'ordre des caractères Unicode, et les majuscules tiennent compte des accents.
     - builtin-locale: C.UTF-8
+    # La locale de la libc (LC_COLLATE, LC_CTYPE…) est neutre, et identique sur tous les nœuds.
     - locale: C.UTF-8
-    # Sommes de contrôle des pages : une corruption du disque se voit à la lecture.
+    # Chaque page porte une somme de contrôle, qui révèle une corruption du disque à la lecture.
     - data-checksums
-    # Le groupe lit les données, jamais ne les écrit : c'est celui de l'agent des sauvegardes.
+    # Le groupe du compte postgres peut lire les données, sans les modifier : l'agent des sauvegardes en fait partie.
     - allow-group-access
-    # pg_hba.conf provisoire d'initdb : même là, jamais « trust ».
+    # Dans le pg_hba.conf provisoire d'initdb, la socket Unix vérifie le compte système, au lieu de « trust ».
     - auth-local: peer
+    # Dans ce même fichier, une connexion TCP exige un mot de passe SCRAM.
     - auth-host: scram-sha-256
 
 # --- PostgreSQL --------------------------------------------------------------------------
-# Tout ce qui suit est LOCAL : la valeur d'ici l'emporte sur celle que /config tient dans etcd.
-# Qui aurait le certificat ET le mot de passe etcd de Patroni ne peut donc ni ouvrir un accès ni
-# imposer ces commandes (docs/securite.md, « Filtrage de la configuration lue dans etcd »).
+# Les valeurs de cette section l'emportent sur celles d'etcd (/config). Un intrus qui peut écrire dans etcd ne peut donc
+# ni s'ouvrir un accès, ni faire exécuter une commande.
 postgresql:
-  # Boucle locale (la passerelle) et adresse du pod (réplication entre pods).
+  # PostgreSQL écoute sur la boucle locale, pour la passerelle, et sur l'adresse du pod, pour les réplicas et PgBouncer.
   listen: 127.0.0.1,10.209.65.23:5432
-  # Adresse que les réplicas emploient ; le nom est vérifié dans le certificat (verify-full).
+  # Les réplicas se connectent à cette adresse, et vérifient son nom dans le certificat.
   connect_address: pg3:5432
-  # Données : un volume propre au nœud. Clés et mots de passe n'y sont PAS : l'utilisateur
-  # « rewind » peut lire tout fichier de ce répertoire.
+  # Les données sont dans un volume propre au nœud. Il ne contient ni clé ni mot de passe en clair, car le rôle de
+  # pg_rewind peut y lire tous les fichiers.
   data_dir: /var/lib/citadelle/pgdata
-  # Binaires de PostgreSQL, sous leurs noms d'origine : etcd n'en choisit pas d'autres.
+  # Les programmes de PostgreSQL sont dans ce répertoire, qui dépend de PG_MAJOR.
   bin_dir: /usr/lib/postgresql/17/bin
+  # Ces programmes gardent leur nom d'origine : la table est vide pour qu'etcd ne puisse pas en désigner d'autres.
   bin_name: {}
-  # Fichier de mots de passe de Patroni : en mémoire (tmpfs), hors de data_dir.
+  # Patroni écrit ici les mots de passe de ses connexions : ce fichier est en mémoire (tmpfs), hors des données.
   pgpass: /run/patroni/pgpass
-  # Le superutilisateur ne passe que par la socket Unix : jamais par le réseau.
+  # Patroni se connecte à son PostgreSQL par la socket Unix : le superutilisateur ne passe pas par le réseau.
   use_unix_socket: true
+  # Sa connexion de réplication à ce même PostgreSQL passe aussi par la socket Unix.
   use_unix_socket_repl: true
-  # Rembobiner un ancien primaire au lieu de le recopier entièrement.
+  # Un ancien primaire redevient réplica par pg_rewind, sans être recopié en entier.
   use_pg_rewind: true
-  # Si le rembobinage échoue, Patroni ne détruit rien : le moniteur en décide (docs/reparation.md).
+  # Si pg_rewind échoue, Patroni garde les données : c'est le moniteur du nœud qui décide d'une recopie.
   remove_data_directory_on_rewind_failure: false
+  # Patroni garde aussi les données d'un nœud dont la timeline a divergé de celle du primaire.
   remove_data_directory_on_diverged_timelines: false
-  # Aucune commande appelée lors des changements d'état : c'est une exécution de code à
-  # distance si etcd la choisit.
+  # Aucun script n'est appelé aux changements de rôle : la table est vide pour qu'etcd ne puisse pas en désigner un.
   callbacks: {}
-  # Un réplica se crée par pg_basebackup ; une réparation essaie d'abord la dernière sauvegarde.
+  # Pour créer un réplica, Patroni essaie la méthode « delta », puis pg_basebackup.
   create_replica_methods: [delta, basebackup]
   delta:
-    # Ne recopie que les fichiers qui diffèrent : les données restent en place. Sans argument de Patroni.
+    # Ce script restaure la dernière sauvegarde saine, si le moniteur l'a demandé pour une réparation. Sinon il échoue,
+    # et pg_basebackup prend la suite.
     command: /usr/local/lib/citadelle/monitor/delta-restore
+    # Les données restent en place avant cette restauration, qui ne recopie que les fichiers différents.
     keep_data: true
+    # Patroni n'ajoute aucun argument à la commande de ce script.
     no_params: true
   basebackup:
-    # Point de contrôle immédiat au lieu d'attendre le suivant (jusqu'à 5 minutes).
+    # pg_basebackup demande un checkpoint immédiat, au lieu d'un checkpoint étalé sur plusieurs minutes.
     - checkpoint: fast
-  # Délai de pg_ctl, en secondes : celui par défaut, fixé ici.
+  # pg_ctl attend 60 s un démarrage ou un arrêt. C'est le défaut, écrit ici pour qu'etcd ne puisse pas le changer.
   pg_ctl_timeout: 60
   recovery_conf:
-    # Ne lit le dépôt que pour pg_rewind, ou pour un réplica à qui il manque du WAL.
-    # « exit 1 » : pendant un « invoke roll », une ancienne image n'a pas ce script, et le code 127
-    # arrêterait PostgreSQL.
+    # Ce script lit le WAL dans le dépôt des sauvegardes, seulement pour pg_rewind ou pour un réplica à
+    # qui il en manque. « exit 1 » sert pendant une mise à jour : une ancienne image n'a pas ce script,
+    # et le code 127 arrêterait PostgreSQL.
     restore_command: &fetch /usr/local/lib/citadelle/monitor/fetch-wal %f %p || exit 1
-  # Commandes de promotion et d'arrêt : aucune.
+  # Aucun script n'est lancé avant une promotion : la valeur est vide pour qu'etcd ne puisse pas en désigner un.
   pre_promote: ""
+  # Aucun script n'est lancé avant l'arrêt de PostgreSQL, pour la même raison.
   before_stop: ""
-  # Fichier inclus avant les paramètres ci-dessous : le nôtre, livré en lecture seule, et non
-  # celui qu'initdb laisse dans data_dir.
+  # PostgreSQL lit ce fichier, livré en lecture seule, à la place de celui qu'initdb écrit parmi les données.
   custom_conf: /etc/citadelle/postgresql.base.conf
   authentication:
-    # Superutilisateur, employé par la socket Unix seulement (authentification « peer »).
     superuser:
+      # Patroni administre PostgreSQL avec ce superutilisateur, et lui donne ce mot de passe à sa création.
       username: "postgres"
       password: "fictif.POSTGRES_PASSWORD.0123456789"
-    # Réplication : certificat au nom du rôle, mot de passe SCRAM. libpq lie le mot de passe au
-    # canal TLS de lui-même ; l'exiger (channel_binding: require) interdirait à Patroni la socket
-    # locale, où il lit sa propre position.
+    # « channel_binding: require » est absent, car il interdirait à Patroni la socket Unix, où il lit sa position dans
+    # le WAL. En TLS, libpq lie de lui-même le mot de passe à la connexion.
     replication:
+      # Les réplicas reçoivent le WAL avec ce rôle et ce mot de passe.
       username: "replicator"
       password: "fictif.REPLICATOR_PASSWORD.0123456789"
+      # Le réplica exige TLS, et vérifie l'autorité et le nom du certificat du primaire.
       sslmode: verify-full
+      # Le réplica présente ce certificat, au nom du rôle, et utilise cette clé.
       sslcert: /etc/citadelle/tls/replicator.crt
       sslkey: /etc/citadelle/tls/replicator.key
+      # Le certificat du primaire doit être signé par cette autorité.
       sslrootcert: /etc/citadelle/tls/ca-server.crt
+      # Le chiffrement GSSAPI est désactivé, car libpq le préférerait à TLS.
       gssencmode: disable
-    # Rembobinage : sans cet utilisateur, Patroni emploierait le superutilisateur à distance.
     rewind:
+      # pg_rewind se connecte avec ce rôle et ce mot de passe. Sans eux, il passerait par le superutilisateur.
       username: "rewind"
       password: "fictif.REWIND_PASSWORD.0123456789"
+      # pg_rewind exige TLS, et vérifie l'autorité et le nom du certificat du primaire.
       sslmode: verify-full
+      # pg_rewind présente ce certificat, au nom du rôle, et utilise cette clé.
       sslcert: /etc/citadelle/tls/rewind.crt
       sslkey: /etc/citadelle/tls/rewind.key
+      # Le certificat du primaire doit être signé par cette autorité.
       sslrootcert: /etc/citadelle/tls/ca-server.crt
+      # Le chiffrement GSSAPI est désactivé, car libpq le préférerait à TLS.
       gssencmode: disable
-  # Seulement ce qui tient une promesse : sur la ligne de commande de PostgreSQL, et refusé dans PG_SETTINGS.
+  # Ces paramètres sont imposés sur la ligne de commande de PostgreSQL : ni etcd ni PG_SETTINGS ne peuvent les changer.
+  # C'est pourquoi certains sont écrits avec une valeur vide, ou avec leur valeur par défaut.
   parameters:
-    # Qui entre : config/postgresql/pg_hba.conf.j2 ; rien d'autre ne compte.
+    # Les règles d'accès viennent de ce seul fichier, livré en lecture seule.
     hba_file: /etc/citadelle/pg_hba.conf
+    # Ce fichier associe les comptes système aux rôles, pour les connexions par la socket Unix.
     ident_file: /etc/citadelle/pg_ident.conf
-    # Socket Unix dans un répertoire privé du conteneur.
-    # ... et une socket abstraite, que seul le pod voit, pour l'agent des sauvegardes.
+    # La première socket Unix est dans un répertoire privé du conteneur. La seconde est abstraite, visible du seul pod,
+    # et sert à l'agent des sauvegardes.
     unix_socket_directories: /run/postgresql,@citadelle
+    # Seul le compte système de PostgreSQL peut ouvrir la première socket.
     unix_socket_permissions: "0700"
 
-    # TLS obligatoire (pg_hba n'a que des lignes hostssl) ; sa version est dans postgresql.base.conf.
+    # TLS est activé, et pg_hba.conf l'exige de toute connexion TCP. Sa version minimale est dans postgresql.base.conf.
     ssl: "on"
+    # PostgreSQL présente ce certificat à ses clients, et utilise cette clé.
     ssl_cert_file: /etc/citadelle/tls/pg-server.crt
     ssl_key_file: /etc/citadelle/tls/pg-server.key
-    # Autorité des certificats CLIENTS (réplication, rembobinage, PgBouncer).
+    # Les certificats clients (réplication, pg_rewind, PgBouncer) doivent être signés par cette autorité.
     ssl_ca_file: /etc/citadelle/tls/ca-pg-client.crt
+    # Aucun fichier de certificats révoqués (CRL) n'est lu : c'est l'autorité qui est remplacée après un vol.
     ssl_crl_file: ""
+    # Aucun répertoire de listes de révocation n'est lu.
     ssl_crl_dir: ""
-    # Si TLS 1.2 est permis : ECDHE et chiffrement authentifié. Aucune de ces suites n'existe avant 1.2.
+    # Si CLIENT_TLS_MIN permet TLS 1.2, seules ces suites sont acceptées : ECDHE, avec un chiffrement authentifié.
+    # Aucune d'elles n'existe avant TLS 1.2.
     ssl_ciphers: ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-AES256-GCM-SHA384:ECDHE-RSA-CHACHA20-POLY1305
+    # Aucune commande n'est lancée pour déchiffrer la clé du serveur, qui n'a pas de phrase de passe.
     ssl_passphrase_command: ""
-    # Mots de passe hachés en SCRAM ; md5 et le mot de passe en clair sont exclus.
+    # Les nouveaux mots de passe sont hachés par SCRAM-SHA-256, et non par MD5.
     password_encryption: scram-sha-256
-    # Un client qui ne s'authentifie pas en 10 s est coupé.
+    # Un client qui ne s'est pas authentifié en 10 s est déconnecté, et libère sa place (60 s par défaut).
     authentication_timeout: 10s
-    # ALTER SYSTEM refusé, même au superutilisateur : la configuration vient d'ici.
+    # ALTER SYSTEM est refusé, même au superutilisateur : les réglages s'écrivent dans PG_SETTINGS.
     allow_alter_system: "off"
 
-    # Aucune commande ni bibliothèque qu'un /config hostile pourrait choisir.
+    # Aucune bibliothèque d'archivage n'est chargée : le WAL est archivé par archive_command.
     archive_library: ""
+    # Aucune commande n'est lancée aux restartpoints d'un réplica.
     archive_cleanup_command: ""
+    # Aucune commande n'est lancée à la fin d'une restauration ou lors d'une promotion.
     recovery_end_command: ""
+    # Le WAL archivé est lu par le script de recovery_conf, défini plus haut.
     restore_command: *fetch
+    # PostgreSQL charge ces bibliothèques à son démarrage : celles du cluster, puis celles de
+    # PG_EXTENSIONS et de PG_PRELOAD.
     shared_preload_libraries: pg_stat_statements,pgaudit,announce
-    # Ni ALTER ROLE … PASSWORD ni les autres ordres dont le texte porte un secret : la supervision
-    # lit ces statistiques. Les requêtes n'y ont que des « $1 » à la place des valeurs.
+    # pg_stat_statements ignore les commandes utilitaires, car le texte d'un ALTER ROLE … PASSWORD serait lisible par la
+    # supervision. Dans les autres requêtes, les valeurs sont remplacées par $1, $2…
     pg_stat_statements.track_utility: "off"
+    # Aucune bibliothèque supplémentaire n'est chargée à l'ouverture d'une session.
     session_preload_libraries: ""
+    # Aucune bibliothèque du répertoire « plugins » n'est chargée par défaut dans les sessions.
     local_preload_libraries: ""
+    # La compilation à la volée (JIT) garde sa bibliothèque par défaut, celle de LLVM.
     jit_provider: llvmjit
+    # Les bibliothèques ne sont cherchées que dans le répertoire de PostgreSQL, qui est en lecture seule.
     dynamic_library_path: $libdir
+    # Ce nom ne sert qu'au journal des événements de Windows, et garde sa valeur par défaut.
     event_source: PostgreSQL
+    # Aucun fichier de PID supplémentaire n'est écrit : ce paramètre permettrait d'écraser un autre fichier.
     external_pid_file: ""
 
-    # Archivage continu : chaque segment de WAL part au dépôt des sauvegardes dès qu'il est plein, ou
-    # après tant de secondes (BACKUP_ARCHIVE_SECONDS). Il n'est abandonné que s'il reste moins de
-    # BACKUP_MIN_FREE_MB sur le disque, et qu'il en attend plus de BACKUP_QUEUE_MB.
-    # « always » : un réplica n'envoie rien, mais garde chaque segment jusqu'à ce que le dépôt l'ait.
-    # « test » : pendant un « invoke roll », celui d'une ancienne image l'enverrait avec le primaire.
+    # Le WAL est archivé en continu. Avec « always », un réplica garde chaque segment jusqu'à ce que le dépôt des
+    # sauvegardes l'ait reçu du primaire.
     archive_mode: always
+    # Cette commande envoie chaque segment au dépôt. Elle n'en abandonne que s'il reste moins de BACKUP_MIN_FREE_MB sur
+    # le disque, et que plus de BACKUP_QUEUE_MB attendent. « test » sert pendant une mise à jour : il empêche un réplica
+    # qui a une ancienne image d'envoyer le segment en même temps que le primaire.
     archive_command: >-
       test -e standby.signal -a ! -e /usr/local/lib/citadelle/backup/keep-wal ||
       /usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p
 
-    # Ce qui protège les données : jamais moins, même si /config le demande.
+    # PostgreSQL force ses écritures sur le disque : sans cela, une coupure de courant corromprait les données.
     fsync: "on"
+    # La première modification d'une page après un checkpoint l'écrit en entier dans le WAL, ce qui répare une page à
+    # moitié écrite lors d'une panne.
     full_page_writes: "on"
+    # Un commit n'est acquitté qu'une fois son WAL sur le disque du primaire et sur celui des réplicas synchrones.
     synchronous_commit: "on"
+    # Une page corrompue provoque une erreur, au lieu d'être remplacée par une page vide.
     zero_damaged_pages: "off"
+    # Une somme de contrôle fausse provoque une erreur, au lieu d'un simple avertissement.
     ignore_checksum_failure: "off"
+    # Le hachage SCRAM d'un mot de passe fait 4096 itérations, la valeur par défaut.
     scram_iterations: 4096
-    # Ni fichier de clés, ni chemin de recherche choisis d'ailleurs.
+    # Aucun fichier de clés Kerberos n'est désigné : le cluster n'utilise pas GSSAPI.
     krb_server_keyfile: ""
+    # Le chemin de recherche des schémas garde sa valeur par défaut. Une base ou un rôle peut avoir le sien.
     search_path: '"$user", public'
 
-    # Coupe vite un lien mort : un réplica muet ne bloque pas les commits synchrones.
+    # Le primaire déconnecte un réplica silencieux depuis 10 s (60 s par défaut), pour qu'il ne bloque pas les commits.
     wal_sender_timeout: 10s
+    # Un réplica ferme sa connexion à un primaire silencieux depuis 10 s, puis se reconnecte.
     wal_receiver_timeout: 10s
-    # Un client muet est sondé, assez de fois pour survivre à une pause de SILENT_MACHINE_SECONDS.
+    # Une première sonde TCP (keepalive) part après 5 s de silence d'un client ; le noyau attendrait deux heures.
     tcp_keepalives_idle: 5
+    # Une sonde sans réponse est répétée après ce nombre de secondes.
     tcp_keepalives_interval: 2
+    # La connexion est fermée après ce nombre de sondes sans réponse, calculé pour qu'elle survive à une pause de
+    # SILENT_MACHINE_SECONDS.
     tcp_keepalives_count: 5
 
-    # Places que les applications ne prennent jamais : au superutilisateur, puis aux rôles internes et
-    # à la supervision (pg_use_reserved_connections, config/postgresql/schema.sql.j2).
+    # Trois connexions sont réservées au superutilisateur, donc à Patroni, quand les applications ont pris les autres.
     superuser_reserved_connections: 3
+    # Cinq autres sont réservées aux rôles internes et à la supervision, membres de pg_use_reserved_connections.
     reserved_connections: 5
 
-    # Journal : un objet JSON par ligne (session, rôle, base, adresse réelle du client, application,
-    # SQLSTATE) : rien de ce que dit un client ne peut commencer une ligne. Dans un volume à part,
-    # que pg3-log montre, borne et envoie (log.ini) ; ces noms de fichiers sont les siens.
+    # PostgreSQL écrit lui-même son journal dans des fichiers, que le conteneur pg3-log affiche, purge et envoie.
     logging_collector: "on"
+    # Chaque message est un objet JSON sur une ligne : le texte d'un client ne peut pas y imiter un autre message.
     log_destination: jsonlog
+    # Le journal a son propre volume, séparé des données.
     log_directory: /var/log/citadelle
+    # Chaque fichier est nommé par sa date de création, dans le format qu'attend pg3-log.
     log_filename: "%Y-%m-%dT%H%M%S"
+    # Seul le compte système de PostgreSQL peut lire ces fichiers, qui contiennent des données personnelles.
     log_file_mode: "0600"
+    # Un nouveau fichier commence chaque jour.
     log_rotation_age: 1d
+    # Un nouveau fichier commence aussi dès que le précédent atteint 64 Mio.
     log_rotation_size: 64MB
-    # Jamais plus haut : docker/extension/commit.c se sert d'un avertissement.
+    # Les avertissements sont journalisés. Ce seuil ne doit pas monter : docker/extension/commit.c s'appuie sur l'un
+    # d'eux pour qu'une annulation n'interrompe pas l'attente du réplica synchrone.
     log_min_messages: warning
-    # Dit aussi quel code a écrit la ligne : c'est ainsi que se reconnaissent celles de pgAudit.
+    # Chaque message nomme le code source qui l'a émis, ce qui permet de reconnaître les vraies lignes de pgAudit.
     log_error_verbosity: verbose
-    # Jamais le texte d'un ordre en erreur : il peut contenir un mot de passe, ou un dossier entier.
+    # Le texte d'une requête en erreur n'est pas journalisé, car il peut contenir un mot de passe ou des données.
     log_min_error_statement: panic
+    # PostgreSQL ne journalise pas lui-même les requêtes : pgAudit s'en charge, et leurs secrets sont masqués.
     log_statement: none
+    # Chaque tentative de connexion est journalisée, avec son adresse, puis son rôle et sa base.
     log_connections: "on"
+    # Chaque fin de session est journalisée, avec sa durée.
     log_disconnections: "on"
+    # Les commandes de réplication sont journalisées, car elles permettent de copier toutes les données.
     log_replication_commands: "on"
+    # Les heures du journal sont en UTC, sur tous les nœuds et en toute saison.
     log_timezone: UTC
 
-    # Trace d'audit (docs/trace.md) : ce qu'elle prend de tous les rôles ; un superutilisateur y
-    # laisse tout (schema.sql). « function » : une fonction SECURITY DEFINER lirait sans trace.
+    # Le journal d'audit garde ces classes de requêtes, pour tous les rôles. TRACE_READS et TRACE_WRITES y ajoutent
+    # « function », sans quoi une fonction SECURITY DEFINER lirait les tables sans laisser de trace.
     pgaudit.log: ddl,role
-    # Tables nommées par TRACE_READS et TRACE_WRITES : celles où ce rôle a un droit (schema.sql).
+    # Les accès à une table sont audités si ce rôle a un droit sur elle. Il en reçoit sur les tables que nomment
+    # TRACE_READS, TRACE_WRITES et databases.yml.
     pgaudit.role: citadelle_audit
-    # Une ligne par table lue, même à travers une vue ; le catalogue aussi, qui garde des valeurs.
+    # Chaque table d'une requête auditée a sa ligne, même si elle est lue à travers une vue.
     pgaudit.log_relation: "on"
+    # Les requêtes qui ne lisent que le catalogue sont auditées aussi, car ses statistiques contiennent des données.
     pgaudit.log_catalog: "on"
-    # Les paramètres disent quel dossier a été lu ; au-delà de 64 octets ce sont des textes, omis.
+    # Les paramètres d'une requête ($1, $2…) sont journalisés, pour savoir quel enregistrement a été lu.
     pgaudit.log_parameter: "on"
+    # Un paramètre de plus de 64 octets est omis : c'est un contenu, et non un identifiant.
     pgaudit.log_parameter_max_size: 64
+    # Chaque ligne d'audit contient le texte de la requête.
     pgaudit.log_statement: "on"
+    # Ce texte est répété sur toutes les lignes d'une même requête, pour que chacune se lise seule.
     pgaudit.log_statement_once: "off"
-    # Écrit avant l'exécution : une lecture qui échoue en route compte aussi.
+    # Le nombre de lignes n'est pas noté : l'audit est donc écrit avant l'exécution, même si celle-ci échoue ensuite.
     pgaudit.log_rows: "off"
+    # Les lignes d'audit ne sont pas envoyées au client.
     pgaudit.log_client: "off"
+    # Les lignes d'audit ont le niveau LOG, que log_min_messages laisse passer.
     pgaudit.log_level: log
 
-# --- Chien de garde ----------------------------------------------------------------------
+# --- Watchdog ----------------------------------------------------------------------------
 watchdog:
-  # Le conteneur n'a pas /dev/watchdog, même sur un vrai serveur. Si Patroni est figé, le réplica
-  # synchrone est promu, et l'ancien primaire n'acquitte plus aucun commit (docs/succession.md).
+  # Le watchdog est désactivé, car le conteneur n'a pas /dev/watchdog. Si Patroni se bloque, le réplica synchrone est
+  # promu, et l'ancien primaire ne peut plus acquitter de commit.
   mode: "off"
 
 # --- Rôle de ce nœud ---------------------------------------------------------------------
 tags:
-  # Ce qui garantit qu'aucune promotion ne perd rien n'est pas cette priorité, mais l'ensemble
-  # synchrone : Patroni tient dans etcd (/sync) la liste des réplicas dont chaque commit a attendu
-  # l'accord, et n'en promeut jamais un autre. La priorité départage seulement ceux de cette liste
-  # qui ont reçu autant de WAL : le plus grand est promu ; 0 : jamais.
+  # Cette priorité (machines.yml) départage les réplicas synchrones qui ont reçu autant de WAL : la plus haute est
+  # promue, et 0 ne l'est jamais. Elle ne fait pas promouvoir un réplica qui n'est pas synchrone.
   failover_priority: 10
-  # Rang pour entrer dans cet ensemble ; 0 : jamais. 2 dans le centre préféré ; dans un autre, ce
-  # que dit REMOTE_REPLICATION : 0 (asynchrone), 1 (secours, synchrone). Un nœud de rang plus
-  # élevé qui revient reprend la place de l'autre.
+  # Le réplica qui a la plus haute valeur est choisi comme réplica synchrone. Elle vaut 2 dans le centre préféré.
+  # Ailleurs, elle vaut 1, ou 0 avec REMOTE_REPLICATION=asynchrone, et Patroni ne choisit alors pas ce nœud.
   sync_priority: 0
-  # Un réplica se copie du primaire : Patroni choisirait aussi bien un réplica bloqué ou abîmé.
+  # Un nouveau réplica se copie depuis le primaire, car Patroni pourrait sinon choisir un réplica bloqué ou corrompu.
   clonefrom: false
-  # Sert les lectures du port 20023.
+  # Quand ce nœud est un réplica, HAProxy peut lui envoyer les lectures du port 20023.
   noloadbalance: false

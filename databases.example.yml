@@ -1,85 +1,115 @@
-# databases.yml : les bases et les rôles des applications (docs/bases.md). Facultatif : « invoke db.add » l'écrit,
-# « invoke plan » montre ce qu'il change, « invoke up » l'applique. Aucun secret ici : « invoke db.password NOM »
-# donne un mot de passe. Retirer une ligne ferme l'accès et n'efface jamais de données. Toute clé est facultative.
+# databases.yml : les bases et les rôles des applications (docs/bases.md). Ce fichier est facultatif. « invoke db.add »
+# l'écrit, « invoke plan » montre l'effet d'une modification, et « invoke up » l'applique.
+# Il ne contient aucun secret : c'est « invoke db.password NOM » qui donne un mot de passe à un rôle.
+# Retirer une base ou un rôle ferme son accès, et n'efface aucune donnée. Une clé est facultative, sauf
+# mention contraire.
 
-# Les clés publiques, age ou SSH, qui ouvrent les archives (docs/archives.md) : une par ligne, précédée d'un tiret.
+# Ces clés publiques, age ou SSH, chiffrent les archives. Écrivez-en une par ligne, précédée d'un tiret.
 archive_recipients:
 
 databases:
-  # Le nom de la base, tel que l'application l'écrit. Seul, il suffit : « dossiers: {} ».
+  # Chaque base porte le nom qu'emploie son application, de 63 octets au plus. Ce nom suffit : « dossiers: {} ». Un
+  # cluster accepte 500 bases, celles de .env comprises.
   DPI-Prod:
-    # Le rôle qui y crée schémas et tables ; sinon, un rôle du nom de la base.
+    # Ce rôle crée les schémas et les tables de la base ; il est fixé à la création. Par défaut, il a le nom de la base.
     owner: dpi
-    # Jeu de caractères, fixé à la création : UTF8, LATIN9, WIN1252…
+    # L'encodage est fixé à la création : UTF8 (par défaut), LATIN9, WIN1252… Hors d'UTF8, les noms de la base et de ses
+    # rôles ne peuvent pas avoir d'accent.
     encoding: UTF8
-    # Ordre de tri, fixé à la création : une langue, C ou C.UTF-8 ; sinon APP_LOCALE (.env).
+    # L'ordre de tri est fixé à la création : une langue, C ou C.UTF-8. Par défaut, c'est APP_LOCALE (.env).
     locale: fr-FR
-    # À sa place, le tri de la libc d'un ancien serveur (en_US.UTF-8) ; et ses classes de lettres, si elles diffèrent.
+    # Cette locale de la libc remplace « locale », pour garder le tri d'un ancien serveur.
+    # Exemple : en_US.UTF-8
     lc_collate:
+    # Cette locale de la libc classe les caractères (lettres, majuscules), si elle diffère de lc_collate.
     lc_ctype:
-    # Créées dans « public », avec leurs dépendances ; « nom: schéma » en choisit un autre.
+    # Ces extensions sont créées avec leurs dépendances, dans le schéma « public » ; « nom: schéma » en choisit un
+    # autre. Une extension retirée de la liste reste dans la base.
     extensions: [vector, earthdistance, pg_trgm: recherche]
-    # Réglages de PostgreSQL pour les sessions de cette base. Une clé s'écrit {secret: FICHIER} (docs/secrets.md).
+    # Ces réglages de PostgreSQL valent pour les nouvelles sessions de la base. Pour une valeur secrète, écrivez
+    # {secret: FICHIER} (docs/secrets.md).
     settings:
       work_mem: 32MB
       search_path: public, recherche
-    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute connexion (docs/ecarts.md).
+    # L'accès vaut « read-write » par défaut. « closed » refuse toute connexion, sauf celles du
+    # superutilisateur. « read-only » n'est qu'un défaut, qu'un client peut lever : pour interdire
+    # l'écriture, utilisez le profil d'un rôle.
     access: read-write
-    # Connexions simultanées à cette base, au plus, celles des PgBouncer comprises.
+    # La base accepte au plus ce nombre de connexions, celles des PgBouncer comprises. Ce nombre va de 0, qui la ferme,
+    # à 5000. Par défaut, elle n'a pas de limite propre.
     connection_limit: 100
-    # Mode des entrées NOM et NOM_ro de PgBouncer : « transaction » ou « session ». NOM_session est toujours en session.
+    # Les entrées NOM et NOM_ro de PgBouncer sont en mode « transaction » (par défaut) ou « session ». L'entrée
+    # NOM_session est toujours en mode session.
     pool_mode: transaction
-    # En mode session, un client peut reprendre le processus d'un autre : pour un logiciel qui se connecte à chaque requête.
+    # Avec « oui », une connexion du mode session sert au client suivant, ce qui convient à un logiciel qui se connecte
+    # à chaque requête. Par défaut, chaque client a une connexion neuve.
     reuse_sessions: non
-    # Connexions réservées à cette base sur chaque PgBouncer ; sinon, elles suivent la demande.
+    # Chaque PgBouncer réserve ce nombre de connexions, de 1 à 1000, aux entrées NOM et NOM_ro, hors du partage entre
+    # les bases. Par défaut, leur nombre suit la demande.
     pool_size: 10
-    # Tables dont la trace d'audit garde les lectures, et les écritures (docs/trace.md).
+    # Le journal d'audit garde les lectures de ces tables, écrites « schéma.table ».
     trace_reads: [public.patients]
+    # Le journal d'audit garde les écritures dans ces tables.
     trace_writes: [public.patients, public.sejours]
-    # Des pg_dump chiffrés pour archive_recipients, gardés au dépôt des sauvegardes.
+    # Les archives sont des pg_dump chiffrés pour archive_recipients, gardés dans le dépôt des sauvegardes. Donnez les
+    # deux nombres : ils n'ont pas de défaut, car 0 efface les archives de cette sorte.
     archives:
-      # Combien d'archives du 1er du mois sont gardées (12, par exemple), et combien du 1er janvier (10) : les deux.
+      # Le dépôt garde ce nombre d'archives du 1er du mois, 1200 au plus.
+      # Exemple : 12
       monthly:
+      # Le dépôt garde ce nombre d'archives du 1er janvier, 100 au plus.
+      # Exemple : 10
       yearly:
-    # Slots de réplication logique (CDC), qui survivent à un failover. Le premier redémarre PostgreSQL, nœud par nœud.
+    # Ces slots de réplication logique (CDC) survivent à un failover. Le premier fait redémarrer les nœuds un par un. Un
+    # nom de slot ne contient que des minuscules, des chiffres et des « _ ».
     slots:
       entrepot:
-        # Le compte qui le lit, par le port 5000 ; il lit aussi toute la base.
+        # Ce compte, obligatoire, lit le slot par le port 5000. Il peut aussi lire toute la base.
         role: cdc
-        # Le format des changements : pgoutput, test_decoding, wal2json (PG_EXTENSIONS)…
+        # Ce plugin met en forme les changements : pgoutput (par défaut), test_decoding, wal2json (PG_EXTENSIONS)…
         plugin: pgoutput
-        # Crée une publication de toutes les tables, du nom du slot ; sinon, l'application crée la sienne.
+        # Avec « oui », une publication de toutes les tables est créée, sous le nom du slot. Par défaut, l'application
+        # crée la sienne.
         all_tables: non
-    # Serveurs de postgres_fdw ; le propriétaire y ajoute son compte (CREATE USER MAPPING).
+    # Ces serveurs étrangers servent à postgres_fdw. Le propriétaire y ajoute son compte par CREATE USER MAPPING.
     servers:
       labo:
-        # La base, là-bas.
+        # Cette clé, obligatoire, nomme la base sur le serveur distant.
         database: resultats
-        # Son adresse IPv4 et son port ; il doit offrir TLS et SCRAM.
+        # Cette clé, obligatoire, donne le nom DNS ou l'adresse IPv4 du serveur, qui doit offrir TLS et SCRAM.
         address: 192.0.2.40
+        # Le serveur distant écoute sur ce port, 5432 par défaut.
         port: 5432
 
 roles:
-  # Un groupe commence par « + » : il ne se connecte pas, ses membres ont ses droits et ses réseaux.
+  # Le nom d'un groupe commence par « + ». Un groupe ne se connecte pas : ses membres ont ses droits et ses réseaux.
   +medecins:
-    # Un profil par base, tables à venir comprises : owner, read-write, read-only, ou connect (vos GRANT font le reste).
+    # Le rôle a un profil par base, qui couvre aussi les tables à venir. « owner » a les droits du propriétaire,
+    # « read-write » lit et écrit, « read-only » ne fait que lire, et « connect » n'a que ce que vos GRANT lui donnent.
     databases: {DPI-Prod: read-write}
-    # D'où l'on se connecte ; sinon, de partout.
+    # Le rôle ne se connecte que depuis ces réseaux IPv4, directement ou par PgBouncer. Sans cette clé, sur lui ou sur
+    # ses groupes, il se connecte de partout ; une liste vide est refusée.
     networks: [10.20.0.0/16]
+  # Un rôle sans « + » est un compte, qui peut se connecter une fois qu'il a un mot de passe.
   marie.dupont:
-    # Les groupes dont ce rôle est membre.
+    # Le rôle est membre de ces groupes.
     groups: [medecins]
-    # Réglages de ses sessions, qui l'emportent sur ceux de la base ; sur un groupe, valent pour ses membres.
+    # Ces réglages l'emportent sur ceux de la base. Ceux d'un groupe valent pour ses membres.
     settings: {timezone: Europe/Paris}
-    # Connexions simultanées, au plus.
+    # Le rôle a au plus ce nombre de connexions, de 0 à 5000, y compris celles que les PgBouncer gardent ouvertes pour
+    # lui. Par défaut, il n'a pas de limite propre.
     connection_limit: 5
-    # Dernier jour où le mot de passe est accepté, à l'heure de TIME_ZONE.
+    # Le mot de passe est accepté jusqu'à la fin de ce jour, dans le fuseau de TIME_ZONE. Par défaut, il n'expire pas.
+    # Cette clé est refusée pour un rôle de l'annuaire.
     expires: 2027-06-30
-    # « non » verrouille ce compte, sans effacer son mot de passe ni ses droits.
+    # « non » verrouille le compte et ferme ses sessions, sans effacer son mot de passe ni ses droits. Cette valeur est
+    # refusée pour un groupe.
     login: oui
-    # Laisse entrer dans template1, où des logiciels lisent la liste des bases.
+    # Avec « oui », le rôle peut se connecter à template1, où certains logiciels lisent la liste des bases.
     list_databases: non
-    # Son mot de passe est celui de l'annuaire (LDAP_ADDRESS, docs/personnes.md) ; sur un groupe, vaut pour ses membres.
+    # Avec « oui », le mot de passe est vérifié par l'annuaire (LDAP_ADDRESS), et le rôle ne passe pas par PgBouncer. La
+    # valeur d'un groupe vaut pour ses membres.
     ldap: non
-    # Surveille, arrête des sessions et entretient toutes les bases, sans lire leurs tables ; de même sur un groupe.
+    # Avec « oui », le rôle surveille et entretient toutes les bases, et peut arrêter des sessions, sans lire les
+    # tables. La valeur d'un groupe vaut pour ses membres.
     dba: non

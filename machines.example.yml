@@ -1,33 +1,48 @@
-# machines.yml : les nœuds du cluster. « invoke env » en fait une copie nommée machines.yml, « invoke certs up »
-# l'applique. Pour de vrais serveurs, conduits par SSH : docs/machines.md.
+# machines.yml : les machines du cluster et leurs nœuds. « invoke env » crée ce fichier depuis machines.example.yml, et
+# « invoke certs up » l'applique. Pour installer plusieurs serveurs, suivez docs/machines.md.
 
-# Centres de données. Le premier est le centre préféré : le primaire y vit, les commits y sont synchrones.
+# Cette liste nomme les centres de données, avec des lettres sans accent, des chiffres et des « - ». Le premier est le
+# centre préféré, celui du primaire et de son réplica synchrone (docs/centres.md).
 datacenters: [dc1, remote]
 
 machines:
-  # Le laboratoire : une seule machine, celle-ci, dont les nœuds jouent deux centres de données.
+  # Ce laboratoire n'a qu'une machine, celle-ci, dont les nœuds simulent deux centres de données. Sur plusieurs
+  # machines, chacune porte au plus un nœud de chaque sorte, et accepte ces clés.
+  # - « ssh » donne sa destination SSH : serveur, compte@serveur ou compte@serveur:port. Sans cette clé, c'est la
+  #   machine où vous lancez les commandes.
+  # - « address » donne l'adresse par laquelle les autres machines et les applications la joignent.
+  # - « engine » vaut docker ou podman. Sans cette clé, le moteur de conteneurs est détecté.
+  # - « datacenter » et « rack » valent pour ceux de ses nœuds qui ne les donnent pas.
   laboratoire:
-    # Le moteur est détecté ; pour le choisir (docs/podman.md) : « engine: podman » ou « engine: docker ».
+    # Le nom d'un nœud est celui de sa sorte, suivi d'un chiffre de 1 à 9. Un nœud accepte ces clés.
+    # - « datacenter » donne son centre de données.
+    # - « rack » nomme sa baie, c'est-à-dire ce qui tombe en panne avec lui ; par défaut, c'est sa machine. Le leader
+    #   d'etcd évite la baie du primaire.
+    # - « disks » donne les points de montage de ses disques dédiés : « data » pour etcd ; « data », « wal » et « logs »
+    #   pour PostgreSQL ; « repository » pour le dépôt. Sans cette clé, ses volumes sont dans le stockage du moteur.
+    #   Exemple : disks: {data: /srv/donnees, wal: /srv/wal}
     nodes:
-      # etcd (1, 3 ou 5) : la majorité dans le centre préféré, ou un par centre s'il y en a trois
-      # (docs/centres.md). « rack » : ce qui tombe ensemble ; le leader etcd évite celui du primaire.
+      # etcd a 1, 3 ou 5 membres. Placez-en la majorité dans le centre préféré, ou un par centre s'il y en a trois. Avec
+      # deux centres, n'en mettez qu'un dans le second : « invoke dr.promote » repart d'un seul membre.
       etcd1: {datacenter: dc1, rack: a}
       etcd2: {datacenter: dc1, rack: b}
       etcd3: {datacenter: remote, rack: c}
-      # PostgreSQL (2 à 9) : deux au moins dans le centre préféré, pour un réplica synchrone.
-      # « priority » : qui est promu, entre nœuds également à jour ; 0 : jamais. Celle d'un autre centre
-      # est inférieure à celles du centre préféré.
-      # Disques dédiés, ici comme pour etcd et le dépôt (docs/disques.md) : disks: {data: /srv/a, wal: /srv/b}
+      # PostgreSQL a de 2 à 9 nœuds. Placez-en au moins deux dans le centre préféré : le primaire et son
+      # réplica synchrone.
+      # « priority » est obligatoire, et va de 0 à 1000. Entre des réplicas synchrones également à jour, la plus haute
+      # est promue ; 0 ne l'est jamais. Un nœud distant a une priorité inférieure à celles du centre préféré.
       pg1: {datacenter: dc1, rack: a, priority: 100}
       pg2: {datacenter: dc1, rack: b, priority: 90}
       pg3: {datacenter: remote, rack: c, priority: 10}
-      # HAProxy et PgBouncer (1 à 8 de chaque) : un par centre au moins ; leurs ports sont dans .env.
+      # HAProxy a de 1 à 8 nœuds, qui mènent les connexions au primaire ou aux réplicas. Placez-en un par centre et, en
+      # production, deux dans le centre préféré. Leurs ports sont dans .env.
       haproxy1: {datacenter: dc1}
       haproxy2: {datacenter: remote}
+      # PgBouncer a de 1 à 8 nœuds, à placer à côté des HAProxy. Chacun prend ses connexions sur PG_MAX_CONNECTIONS.
       pgbouncer1: {datacenter: dc1}
       pgbouncer2: {datacenter: remote}
-      # Dépôt des sauvegardes (un, ou aucun) : loin du primaire, dont il garde tout (docs/sauvegardes.md).
+      # Le dépôt des sauvegardes est unique, et facultatif. Placez-le loin du primaire, pour qu'il survive à sa perte.
       backup1: {datacenter: remote}
-      # Supervision (aucune, une ou deux) : loin du primaire aussi, pour voir la perte de son centre. Sur plusieurs
-      # serveurs, une par centre (docs/supervision.md).
+      # La supervision a deux nœuds au plus, et elle est facultative. Placez le premier loin du primaire, pour qu'il
+      # signale la perte de son centre. Sur plusieurs serveurs, placez-en un par centre.
       watch1: {datacenter: remote}

@@ -40,7 +40,7 @@ FORMAT = 10
 FORMAT_VARIABLE = "SITE_FORMAT"
 LAST_UNNUMBERED_FORMAT = 9
 
-# With its comments and its encrypted secrets, the file takes about 30 KiB.
+# With its comments and its encrypted secrets, the file takes about 40 KiB.
 LARGEST_BYTES = 256 * text_files.KIB
 # python-dotenv takes a time that is quadratic in the length of a run of blanks.
 MOST_BLANKS = 1000

@@ -161,7 +161,7 @@ def test_added_variable_is_explained(home: Home) -> None:
     env.complete(home)
     added = home.env_file.read_text().partition(env.ADDED)[2].splitlines()
 
-    assert [line[:22] for line in added] == ["# etcd : utilisateur r", "ETCD_PATRONI_PASSWORD="]
+    assert [line[:22] for line in added] == ["# Mot de passe du comp", "ETCD_PATRONI_PASSWORD="]
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o700])

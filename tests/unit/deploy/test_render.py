@@ -19,6 +19,7 @@ from citadelle.observe import show
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.factory import CLUSTER
+from tests.unit.test_comments import COMMENTED
 
 GOLDEN = ROOT / "tests" / "unit" / "golden"
 FINGERPRINT = "0123456789abcdef"
@@ -31,6 +32,8 @@ SHOWN = (
 )
 FILES = [(name, file) for name in SHOWN for file in render.TEMPLATES[READERS[name].role]]
 EVERY = [(name, file) for name in READERS for file in render.TEMPLATES[READERS[name].role]]
+# test_comments.py checks each comment of the other files.
+COUNTED = [row for row in EVERY if render.TEMPLATES[READERS[row[0]].role][row[1]] not in COMMENTED]
 # pg3 is in another datacentre, with its own rank: its golden file shows what that changes.
 REMOTE = {"pg3": {"datacenter": "dc2", "priority": 10}}
 
@@ -66,7 +69,7 @@ def test_file_starts_with_what_it_is(name: str, file: str) -> None:
     assert first.lstrip("#;- ").startswith(f"{file} : ")
 
 
-@pytest.mark.parametrize(("name", "file"), EVERY)
+@pytest.mark.parametrize(("name", "file"), COUNTED)
 def test_comments_are_kept(name: str, file: str) -> None:
     """A file has at least as many comment lines as its template."""
     template = (ROOT / "config" / render.TEMPLATES[READERS[name].role][file]).read_text()

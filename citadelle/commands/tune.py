@@ -74,7 +74,7 @@ def _propose(cluster: Cluster) -> dict[str, str]:
         console.print(
             "Après un failover, il n'y a plus de réplica synchrone avant le retour de l'ancien "
             f"primaire. En pleine écriture, comptez jusqu'à {duration(seconds)} sur deux cœurs "
-            "(docs/pannes.md). Un troisième PostgreSQL dans le centre préféré, ou "
+            "(docs/mesures.md). Un troisième PostgreSQL dans le centre préféré, ou "
             "REMOTE_REPLICATION=secours, évite cette attente."
         )
     return sizing.variables(proposed, advice)

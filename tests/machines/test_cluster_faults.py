@@ -37,7 +37,7 @@ from tests.several import SEVERAL
 
 # The load runs this long after a fault, so that a new primary has time to take writes.
 AFTER_SECONDS = 20
-# The longest write gap allowed in a single run. docs/pannes.md gives the measurements.
+# The longest write gap allowed in a single run. docs/mesures.md gives the measurements.
 GAP_SECONDS = 5.0
 # This is machines.yml once srv4 has taken over the nodes of the lost srv3.
 REPLACED = SEVERAL.replace("srv3", "srv4").replace("198.18.0.13", "198.18.0.14")

@@ -245,7 +245,7 @@ def test_fixed_work_has_the_time_that_it_needs(monkeypatch) -> None:
     for path in workloads.many(TOPOLOGY, "pg1", (20, 1)).paths:
         measure.prepare(Client(), workloads.WRITES, path, 300)()
 
-    # 234 per second were measured (docs/performances.md).
+    # 234 per second were measured (docs/mesures.md).
     assert min(limits) > 40_000 / 234
 
     # The limit allows for every connection on a busy machine that opens five a second.

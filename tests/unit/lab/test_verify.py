@@ -547,7 +547,7 @@ def test_plugin_orders_and_records_modules(tmp_path):
     ("path", "expected"),
     [
         ("CHANGELOG.md", set()),
-        ("docs/pannes.md", set()),
+        ("docs/mesures.md", set()),
         ("tests/unit/test_docs.py", set()),
         ("docs/tutoriel.md", {"lifecycle"}),
         ("tests/compat/test_format1.py", {"compat"}),
@@ -661,7 +661,7 @@ def test_only_quick_tests_share_a_cluster_in_the_default_replication_mode(words,
 @pytest.mark.parametrize(
     ("path", "cluster"),
     [
-        ("docs/pannes.md", False),
+        ("docs/mesures.md", False),
         ("tests/unit/base/test_lock.py", False),
         ("tests/backup/test_deleted.py", False),
         ("docs/pooler.md", True),

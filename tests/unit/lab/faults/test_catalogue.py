@@ -22,9 +22,10 @@ from citadelle.lab.faults.catalogue import (
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.loads import IN_FLIGHT
 from tests.unit import factory
+from tests.unit.test_docs import section
 
 NAMES = [fault.name for fault in KNOWN]
-PAGE = ROOT / "docs" / "pannes.md"
+PAGE = ROOT / "docs" / "mesures.md"
 # Each fault has two targets: the longest write gap in seconds, and the errors of pooled clients.
 TARGETS = {
     "bascule-planifiee": (3, 0),
@@ -95,18 +96,11 @@ def test_no_fault_may_lose_a_write(fault: Fault) -> None:
     assert fault.loses_nothing == (fault.name != "centre-prefere-perdu")
 
 
-@every_fault
-def test_told_in_the_documentation(fault: Fault) -> None:
-    assert f"| `{fault.name}` |" in PAGE.read_text(encoding="utf-8")
+def test_manual_gives_each_fault_with_its_title() -> None:
+    """The table of outages must neither lack a fault nor keep one that no longer exists."""
+    told = re.findall(r"^\| `([a-z-]+)` \| (.+?) \|", section(PAGE, "Coupures"), re.M)
 
-
-def test_the_documentation_tells_no_other() -> None:
-    """The manual must not describe a fault that no longer exists."""
-    expected = PAGE.read_text(encoding="utf-8").partition("\n## Mesuré")[0]
-    told = re.findall(r"^\| `([a-z-]+)` \|", expected, re.M)
-
-    assert told == [name for name in told if name in NAMES]
-    assert len(told) == len(NAMES)
+    assert sorted(told) == sorted((fault.name, fault.title) for fault in KNOWN)
 
 
 def test_the_short_set_is_short() -> None:

@@ -26,6 +26,7 @@ JOBS = {
     "citadelle_(primary|repair|checksum|failover|commits)|patroni_": "patroni",
     "pgbouncer_": "pgbouncer",
     "alertmanager_": "alertes",
+    "citadelle_refused": "machine",
     "citadelle_|node_|disque:": "depot",
 }
 SITES = {"pg1": "dc1", "pg2": "dc1", "pg3": "remote"}

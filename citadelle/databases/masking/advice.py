@@ -50,7 +50,7 @@ def _joinable_rules(plan: Plan, fields: Sequence[Field]) -> set[Action | None]:
         if one.column.kind == "text" and not by_name(plan.group(one)[0])
     }
     unique = (one for one in fields if one.table.is_unique(one.column.name))
-    return {by_name(one) for one in unique if unknown - {one.table.oid}}
+    return {by_name(one) for one in unique if not unknown <= {one.table.oid}}
 
 
 def _rule(field: Field, as_keys: set[Action | None]) -> Rule:

@@ -167,7 +167,7 @@ def _lost_joins(plan: Plan) -> Iterator[str]:
 
 
 def _unused(plan: Plan) -> list[str]:
-    known = {table.name: {column.name for column in table.columns} for table in plan.tables}
+    known = {table.name: table.column_names for table in plan.tables}
     unused = [shown(name) for name in plan.mask.entries if name not in known]
     for name in known.keys() & plan.mask.entries.keys():
         absent = plan.mask.entries[name].columns.keys() - known[name]
@@ -193,11 +193,11 @@ def _wrong_expression(plan: Plan, field: Field) -> str:
         return f"« {sql} » n'est ni une colonne de la table, ni une expression SQL"
     if field.rule.action is Action.SHIFT and expressions.is_constant(sql):
         return "shift choisit le nombre de jours ; nommez la personne, comme {shift: patient_id}"
-    columns = {column.name for column in field.table.columns}
+    columns = field.table.column_names
     copied = expressions.bare_name(sql) if field.rule.action is Action.SQL else ""
     hint = f" ; pour un texte, écrivez {{sql: \"'{sql}'\"}}" if copied else ""
     table = field.table.name[1]
-    if unknown := expressions.names(sql, table) - {*columns, *SYSTEM_COLUMNS, table}:
+    if unknown := expressions.names(sql, table) - columns - {*SYSTEM_COLUMNS, table}:
         return f"la table n'a pas de colonne {listed(unknown)}{hint}"
     is_kept = plan.entry(field.table).rule(copied).action is Action.KEEP
     if copied and copied not in SYSTEM_COLUMNS and not (is_kept or field.rule.intended):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -13,9 +14,9 @@ from citadelle.model.parsing.quoting import identifier
 
 @dataclass(frozen=True)
 class Route:
-    """The foreign keys to follow, then the column that holds the person's primary key."""
+    """The first foreign key to follow, if any, and the last table's column for the person."""
 
-    keys: tuple[ForeignKey, ...]
+    key: ForeignKey | None
     column: str
 
 
@@ -36,29 +37,41 @@ class Persons:
         route = self._routes.get(table.oid)
         if route is None:
             return ""
-        return self._query(table, route) if route.keys else route.column
+        return self._query(table, route) if route.key else route.column
 
     @cached_property
     def _routes(self) -> dict[int, Route | None]:
         """The shortest route from each table, by OID; it is None if there are several."""
         routes: dict[int, Route | None] = {}
         reached = {oid: self._direct(table) for oid, table in self.plan.roots.items()}
-        while any(reached.values()):
+        reached = {oid: found for oid, found in reached.items() if found}
+        referring = defaultdict(set)
+        for table in self.plan.roots.values():
+            for key in table.foreign_keys:
+                referring[key.target].add(table.oid)
+        while reached:
             for oid, found in reached.items():
-                if found:
-                    routes[oid] = found[0] if len(found) == 1 else None
-            left = (table for table in self.plan.roots.values() if table.oid not in routes)
-            reached = {table.oid: self._through_parents(table, routes) for table in left}
+                routes[oid] = found[0] if len(found) == 1 else None
+            children = {child for oid in reached for child in referring[oid] if child not in routes}
+            reached = {oid: self._through_parents(self.plan.roots[oid], routes) for oid in children}
         return routes
 
     def _direct(self, table: Table) -> list[Route | None]:
-        if table in self.tables:
-            return [Route((), table.primary_key[0])]
+        if table.oid in self._oids:
+            return [Route(None, table.primary_key[0])]
         return [
-            Route((), one.column.name)
+            Route(None, one.column.name)
             for one in self.plan.fields_of(table)
             if not one.column.is_array and {one, self.guessed_joins.get(one)} & self._identifiers
         ]
+
+    @cached_property
+    def _oids(self) -> set[int]:
+        return {table.oid for table in self.tables}
+
+    @cached_property
+    def _inherited(self) -> set[int]:
+        return {oid for table in self.plan.roots.values() for oid in table.parents}
 
     @cached_property
     def _identifiers(self) -> set[Field]:
@@ -66,7 +79,8 @@ class Persons:
         keys = [
             one for table in self.tables for one in self.plan.fields_of(table, table.primary_key)
         ]
-        return {one for key in keys for one in self.plan.group(key)}
+        firsts = {self.plan.group(key)[0] for key in keys}
+        return {one for first in firsts for one in self.plan.group(first)}
 
     def _through_parents(
         self, table: Table, routes: Mapping[int, Route | None]
@@ -78,14 +92,19 @@ class Persons:
         found: list[Route | None] = []
         for key in keys:
             rest = routes[key.target]
-            found.append(Route((key, *rest.keys), rest.column) if rest else None)
+            found.append(Route(key, rest.column) if rest else None)
         return found
+
+    def _keys(self, route: Route | None) -> Iterator[ForeignKey]:
+        while route and route.key:
+            yield route.key
+            route = self._routes[route.key.target]
 
     def _query(self, table: Table, route: Route) -> str:
         stem = "autre" if table.name[1].startswith("lien") else "lien"
         previous = identifier(table.name[1])
         sources, conditions = [], []
-        for number, key in enumerate(route.keys, 1):
+        for number, key in enumerate(self._keys(route), 1):
             alias = stem if number == 1 else f"{stem}{number}"
             sources.append(f"{self._rows_of(self.plan.roots[key.target])} {alias}")
             for here, there in zip(key.columns, key.target_columns, strict=True):
@@ -99,5 +118,4 @@ class Persons:
     def _rows_of(self, table: Table) -> str:
         """Name a table without those that inherit from it, in which its key is not unique."""
         name = ".".join(map(identifier, table.name))
-        is_inherited = any(table.oid in one.parents for one in self.plan.roots.values())
-        return f"ONLY {name}" if is_inherited else name
+        return f"ONLY {name}" if table.oid in self._inherited else name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -28,14 +29,16 @@ class Field:
     def expression(self) -> str:
         """The SQL that the operator has written in the rule, if any."""
         action, argument = self.rule.action, self.rule.argument
-        names_column = any(column.name == argument for column in self.table.columns)
-        if action is Action.SQL or (action is Action.SHIFT and not names_column):
+        if action is Action.SQL:
+            return argument
+        if action is Action.SHIFT and argument not in self.table.column_names:
             return argument
         return ""
 
 
 # A column, and the one from which it takes its values.
 Link = tuple[Field, Field]
+NO_ENTRY = Entry()
 
 
 @dataclass(frozen=True)
@@ -69,7 +72,7 @@ class Plan:
 
     def entry(self, table: Table) -> Entry:
         """Return what the mask says of a table."""
-        return self.mask.entries.get(table.name, Entry())
+        return self.mask.entries.get(table.name, NO_ENTRY)
 
     def is_emptied(self, table: Table) -> bool:
         """Tell whether a table loses all its rows."""
@@ -112,15 +115,45 @@ class Plan:
 
     def named_domains(self, field: Field) -> set[str]:
         """Return the names that the mask gives to a column's domain; only one is allowed."""
-        return {
-            one.rule.argument
-            for one in self.group(field)
-            if one.rule.argument and one.rule.action in WITH_DOMAIN and not self.named_column(one)
-        }
+        return self._named_domains.get(self.group(field)[0], set())
+
+    def in_any_schema(self, table: str, column: str) -> list[Field]:
+        """Return the columns of this name in the tables of this name."""
+        return self._by_bare_names.get((table, column), [])
+
+    def length(self, field: Field) -> int | None:
+        """Return the length that fits all the tied columns that have this one's rule, if any."""
+        return self._lengths.get((self.group(field)[0], field.rule.action))
 
     def domain(self, field: Field) -> str:
         """Return a column's domain, which a new table that refers to it does not change."""
         return min(self.named_domains(field), default=self.group(field)[0].name)
+
+    @cached_property
+    def _named_domains(self) -> dict[Field, set[str]]:
+        """The names of each group's domain, by the group's first column."""
+        names = defaultdict(set)
+        for one in self.fields.values():
+            if one.rule.argument and one.rule.action in WITH_DOMAIN and not self.named_column(one):
+                names[self.group(one)[0]].add(one.rule.argument)
+        return names
+
+    @cached_property
+    def _lengths(self) -> dict[tuple[Field, Action], int]:
+        """The shortest length of each rule's columns, by their group's first column."""
+        lengths: dict[tuple[Field, Action], int] = {}
+        for one in self.fields.values():
+            if length := one.column.length:
+                key = self.group(one)[0], one.rule.action
+                lengths[key] = min(length, lengths.get(key, length))
+        return lengths
+
+    @cached_property
+    def _by_bare_names(self) -> dict[tuple[str, str], list[Field]]:
+        fields = defaultdict(list)
+        for one in self.fields.values():
+            fields[one.table.name[1], one.column.name].append(one)
+        return fields
 
     @cached_property
     def _by_name(self) -> dict[str, Field]:

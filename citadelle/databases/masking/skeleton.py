@@ -60,7 +60,7 @@ def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
         else:
             lines.append(f"\n{additions[-1]}")
     with ignoring(CitadelleError):
-        new = mask_file.parse(mask.path, "".join(lines))
+        new = _with_text(mask, "".join(lines))
         if new.entries == expected:
             return new, added
     raise CitadelleError(
@@ -107,7 +107,11 @@ def refreshed(mask: Mask, tables: Sequence[Table], *, only_keep: bool = False) -
             lines[number - 1] = drafted["start"] + _suggestion(rule)
         elif drafted["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
             lines[number - 1] = drafted["start"]
-    return mask_file.parse(mask.path, "\n".join(lines))
+    return _with_text(mask, "\n".join(lines))
+
+
+def _with_text(mask: Mask, text: str) -> Mask:
+    return mask if text == mask.text else mask_file.parse(mask.path, text)
 
 
 def _suggestion(rule: Rule | None) -> str:
@@ -127,7 +131,7 @@ def accepted(mask: Mask, patterns: str) -> tuple[Mask, int]:
         for number in (number for entry in entries for number in entry.undecided_lines.values()):
             lines[number - 1], replaced = SUGGESTED.subn(r"\g<rule>\g<comment>", lines[number - 1])
             count += replaced
-    return mask_file.parse(mask.path, "\n".join(lines)), count
+    return _with_text(mask, "\n".join(lines)), count
 
 
 def _is_named(name: Name, pattern: str) -> bool:

@@ -14,7 +14,7 @@ from citadelle.databases.masking import joins
 from citadelle.databases.masking.persons import Persons
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import NAMES, Action, Rule
-from citadelle.databases.masking.tables import Constraint, Table
+from citadelle.databases.masking.tables import Column, Constraint, Table
 from citadelle.model.parsing import spelling
 
 # Each pattern matches whole words of a name, and the first that matches decides.
@@ -57,16 +57,25 @@ FLAG_CATEGORIES = ("B", "E")
 OPAQUE_TYPES = ("bytea", "json", "jsonb", "xml", "tsvector", "inet")
 # A text of this length or less is a flag or a code.
 CODE_LENGTH = 3
+# These rules of a column say nothing of the columns that are tied to it.
+NOT_FOLLOWED = (Action.TODO, Action.EMPTY, Action.SQL, Action.SUBSTITUTE)
 
 
 def by_name(field: Field) -> Action | None:
     """Return the rule that a column's name calls for, if it suits the column's type."""
-    name, column = field.column.name, field.column
+    column = field.column
+    is_name = column.name.lower() == "name"
+    return _by_name(column, is_person_name=is_name and matches(PERSON, field.table.name[1]))
+
+
+@cache
+def _by_name(column: Column, *, is_person_name: bool) -> Action | None:
+    name = column.name
     if matches(CODE, name) or (column.length and column.length <= CODE_LENGTH):
         return None
     if column.kind == "text" and matches(CREDENTIAL, name):
         return Action.EMPTY
-    if column.kind == "text" and name.lower() == "name" and matches(PERSON, field.table.name[1]):
+    if column.kind == "text" and is_person_name:
         return Action.FULL_NAME
     for pattern, action in BY_NAME.items():
         if matches(pattern, name) and not matches("id$", name):
@@ -140,15 +149,14 @@ class Suggestions:
 
     def rule(self, field: Field) -> Rule | None:
         """Return a rule that is safe for a column, or None if only the operator can tell."""
-        group = self.plan.group(field)
+        first = self.plan.group(field)[0]
         if field.column.kind in ("moment", "range"):
             return self._date(field)
-        for other in group:
-            if other.rule.action not in (Action.TODO, Action.EMPTY, Action.SQL, Action.SUBSTITUTE):
-                return Rule(other.rule.action, other.rule.argument)
-        if joined := self._joined_key(group[0]):
+        if decided := self._decided.get(first):
+            return decided
+        if joined := self._joined_key(first):
             return joined
-        action = self._action(group[0])
+        action = self._action(first)
         return Rule(action) if action and not Rule(action).mismatch(field.column) else None
 
     def _joined_key(self, field: Field) -> Rule | None:
@@ -160,6 +168,20 @@ class Suggestions:
             action = self._action(key)
         rule = Rule(Action.KEY, key.name)
         return rule if action is Action.KEY and not rule.mismatch(field.column) else None
+
+    @cached_property
+    def _decided(self) -> dict[Field, Rule]:
+        """The first rule that the other columns of a group must follow, by its first column."""
+        rules: dict[Field, Rule] = {}
+        for field in self.plan.fields.values():
+            group = self.plan.group(field)
+            if field is not group[0]:
+                continue
+            for other in group:
+                if other.rule.action not in NOT_FOLLOWED:
+                    rules[field] = Rule(other.rule.action, other.rule.argument)
+                    break
+        return rules
 
     @cached_property
     def _undeclared_joins(self) -> dict[Field, Field]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
@@ -28,9 +29,12 @@ KINDS = {
 
 # The keys and the constraints of a partition count as those of the table at the top of its tree.
 # Of an extension's tables, pg_dump only writes those that it has declared as configuration.
+# The planner cannot estimate the rows of a recursive query, and would otherwise compare each column
+# with each type. Without nested loops, every join is a hash or a merge, whatever the statistics.
 TABLES = """
 SET quote_all_identifiers = off;
 SET jit = off;
+SET enable_nestloop = off;
 WITH RECURSIVE types (oid, base, required, modifier) AS (
   SELECT oid, oid, false, -1 FROM pg_type WHERE typtype <> 'd'
   UNION ALL SELECT d.oid, base, required OR typnotnull, greatest(modifier, typtypmod)
@@ -51,7 +55,9 @@ WITH RECURSIVE types (oid, base, required, modifier) AS (
   JOIN types element ON element.oid
     = CASE WHEN b.typcategory = 'A' AND b.typelem <> 0 THEN b.typelem ELSE b.oid END
   JOIN pg_type e ON e.oid = element.base
-  WHERE attnum > 0 AND NOT attisdropped GROUP BY attrelid
+  WHERE attnum > 0 AND NOT attisdropped
+    AND attrelid IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p') AND NOT relispartition)
+  GROUP BY attrelid
 ), every_constraint (relid, name, kind, numbers) AS (
   SELECT conrelid, conname, 'check', conkey FROM pg_constraint
   WHERE contype = 'c' AND convalidated AND (conislocal OR pg_partition_root(conrelid) IS NULL)
@@ -79,18 +85,18 @@ WITH RECURSIVE types (oid, base, required, modifier) AS (
     JOIN pg_attribute a ON (a.attrelid, a.attnum) = (conrelid, here)
     JOIN pg_attribute b ON (b.attrelid, b.attnum) = (confrelid, there)) AS names (sources, targets)
   WHERE contype = 'f' AND conparentid = 0 GROUP BY 1)
-SELECT coalesce(json_agg(json_build_object('oid', c.oid::bigint, 'name', ARRAY[nspname, relname],
+SELECT json_build_object('oid', c.oid::bigint, 'name', ARRAY[nspname, relname],
   'root', coalesce(pg_partition_root(c.oid)::oid, 0)::bigint, 'columns', coalesce(columns, '[]'),
   'foreign_keys', coalesce(foreign_keys, '[]'), 'constraints', coalesce(constraints, '[]'),
   'parents', ARRAY(SELECT inhparent::bigint FROM pg_inherits WHERE inhrelid = c.oid))
-  ORDER BY nspname, relname), '[]')
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace LEFT JOIN columns ON attrelid = c.oid
 LEFT JOIN constraints ON constraints.root = c.oid
 LEFT JOIN foreign_keys ON foreign_keys.root = c.oid
 WHERE relkind IN ('r', 'p') AND nspname !~ '^pg_' AND nspname <> 'information_schema'
   AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_extension e ON e.oid = refobjid
     WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e') AND relkind = 'r'
-      AND (extname = 'pg_cron' OR c.oid <> ALL (coalesce(extconfig, '{}'))));
+      AND (extname = 'pg_cron' OR c.oid <> ALL (coalesce(extconfig, '{}'))))
+ORDER BY nspname, relname;
 """
 
 
@@ -171,22 +177,36 @@ class Table:
         """The columns that need a rule; a generated one is computed again from the others."""
         return [one for one in self.columns if not one.generated]
 
-    @property
+    @cached_property
+    def column_names(self) -> frozenset[str]:
+        """The names of all its columns."""
+        return frozenset(one.name for one in self.columns)
+
+    @cached_property
     def primary_key(self) -> tuple[str, ...]:
         """The columns of its primary key, if it has one."""
         return next((one.columns for one in self.constraints if one.kind == "primary"), ())
 
     def is_unique(self, column: str) -> bool:
         """Tell whether a column is a unique key by itself."""
-        return any(one.is_unique and one.columns == (column,) for one in self.constraints)
+        return (column,) in self._unique_keys
 
     def in_unique_key(self, column: str) -> bool:
         """Tell whether a column is part of a unique key or of an exclusion constraint."""
-        return any(one.is_unique and column in one.columns for one in self.constraints)
+        return any(column in key for key in self._unique_keys)
 
     def in_foreign_key(self, column: str) -> bool:
         """Tell whether a column is part of a foreign key."""
-        return any(column in key.columns for key in self.foreign_keys)
+        return column in self._referring_columns
+
+    @cached_property
+    def _unique_keys(self) -> set[tuple[str, ...]]:
+        """The columns of each unique key, once, though each partition may declare it again."""
+        return {one.columns for one in self.constraints if one.is_unique}
+
+    @cached_property
+    def _referring_columns(self) -> set[str]:
+        return {column for key in self.foreign_keys for column in key.columns}
 
 
 def shown(name: Name) -> str:
@@ -196,13 +216,18 @@ def shown(name: Name) -> str:
 
 def read(source: Source) -> list[Table]:
     """Return the tables of a database, sorted by name."""
-    found = [_table(fields) for fields in json.loads(source.ask(TABLES))]
+    found = [_table(json.loads(line)) for line in source.ask(TABLES).split("\n") if line]
     if any(one.name[0] == CHUNKS and one.name[1].endswith("_chunk") for one in found):
         raise CitadelleError(
             f"« {source.database} » a des hypertables de TimescaleDB, qu'un masque ne sait pas "
             "réécrire (docs/masque.md)."
         )
-    return found
+    # A partition has the columns of its root, so the query does not repeat them.
+    columns = {one.oid: one.columns for one in found}
+    return [
+        replace(one, columns=columns.get(one.root, ())) if one.is_partition else one
+        for one in found
+    ]
 
 
 def _table(fields: dict[str, Any]) -> Table:

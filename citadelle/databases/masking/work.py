@@ -129,11 +129,11 @@ def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> TableWo
 
 
 def _person_of_row(table: Table, persons: Persons) -> str:
-    person = persons.of(table)
-    if not person or not any(column.kind in ("moment", "range") for column in table.columns):
+    has_dates = any(column.kind in ("moment", "range") for column in table.columns)
+    person = persons.of(table) if has_dates else ""
+    if not person:
         return ""
-    is_column = any(column.name == person for column in table.columns)
-    return identifier(person) if is_column else f"({person})"
+    return identifier(person) if person in table.column_names else f"({person})"
 
 
 def _column(plan: Plan, field: Field, encoding: str, persons: Persons) -> ColumnWork:
@@ -141,7 +141,6 @@ def _column(plan: Plan, field: Field, encoding: str, persons: Persons) -> Column
     styles = [rule.argument] if rule.action in STYLES and rule.argument else []
     if encoding not in FRENCH_ENCODINGS:
         styles.append("ascii")
-    alike = [member.column for member in group if member.rule.action is rule.action]
     is_unique = field.table.in_unique_key(column.name) and not column.is_array
     # The dump has the values of a foreign key anyway if it keeps those of the key.
     refers_to_kept = field.table.in_foreign_key(column.name) and group[0].rule.action is Action.KEEP
@@ -161,7 +160,7 @@ def _column(plan: Plan, field: Field, encoding: str, persons: Persons) -> Column
         "selected": _selected(plan, field) if rule.action is Action.SQL else [],
         "reads": _reads(field) if rule.action is Action.SQL else [],
         "domain": plan.domain(field),
-        "length": min((other.length for other in alike if other.length), default=None),
+        "length": plan.length(field),
         "styles": styles,
         "ignore_case": group[0].column.ignores_case,
         "must_be_unique": rule.action in DRAWN and is_unique,
@@ -177,9 +176,7 @@ def _column(plan: Plan, field: Field, encoding: str, persons: Persons) -> Column
 
 def _selected(plan: Plan, field: Field) -> list[str]:
     pairs = expressions.selected(field.expression)
-    return [
-        one.name for one in plan.fields.values() if (one.table.name[1], one.column.name) in pairs
-    ]
+    return sorted(one.name for pair in pairs for one in plan.in_any_schema(*pair))
 
 
 def _reads(field: Field) -> list[str]:

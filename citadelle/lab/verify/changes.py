@@ -95,14 +95,16 @@ TABLE = {
     "citadelle/recovery/restore/table_*": "backup databases:table_restore",
     "citadelle/recovery/restore/*": "backup busy:core chaos:history",
     "config/backup/*": "backup chaos:history lifecycle:backup_key",
-    "docker/backup/mask/*": "backup:masking backup:mask_cases backup:mask_rules",
+    "docker/backup/mask/*": (
+        "backup:masking backup:mask_cases backup:mask_rules backup:mask_many_tables"
+    ),
     "docker/backup/*": "backup chaos:history lifecycle:backup_key",
     "citadelle/databases/dump/*": "databases backup:one_database",
     "citadelle/databases/comparison/*": "databases backup:one_database current:import",
     "citadelle/databases/copying.py": "databases backup:one_database",
     "citadelle/databases/masking/*": (
         "backup:masking backup:mask_cases backup:mask_rules backup:preproduction "
-        "applications:masked_copy"
+        "backup:mask_many_tables applications:masked_copy"
     ),
     "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
     "citadelle/databases/driver_examples.py": "clients machines",

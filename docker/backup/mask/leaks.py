@@ -46,12 +46,15 @@ class SampledRow(NamedTuple):
         return (self.masked or self.original)[index]
 
 
+Sample = Callable[[Table], Iterable[SampledRow]]
+
+
 @dataclass
 class Comparison:
     """The tables, and a function that reads the sample of one."""
 
     tables: Sequence[Table]
-    sample: Callable[[Table], Iterable[SampledRow]]
+    sample: Sample
 
     def problems(self) -> Iterator[str]:
         """Name each masked column through which real values pass."""
@@ -172,11 +175,11 @@ class Comparison:
         column = table.columns[index]
         results = Counter(row.masked[index] for row in self.sample(table) if row.masked[index])
         sources: Counter[str] = Counter()
-        for other, n, source in self._columns():
-            if source.secret and f"{other.name}.{source.name}" in column.selected:
+        for name in column.selected:
+            for other, n in self._secrets_by_name.get(name, []):
                 found = results.keys() & {row.original[n] for row in self.sample(other)}
                 if len(found) >= MIN_VARIETY or any(len(one) >= MIN_LENGTH for one in found):
-                    sources[f"{other.name}.{source.name}"] = sum(results[one] for one in found)
+                    sources[name] = sum(results[one] for one in found)
         return sources
 
     def _fragments(self, table: Table, index: int) -> Counter[str]:
@@ -199,6 +202,15 @@ class Comparison:
                     source,
                     [(original, result) for original, result in pairs if original and result],
                 )
+
+    @cached_property
+    def _secrets_by_name(self) -> dict[str, list[tuple[Table, int]]]:
+        """The table and the index of each masked column, by its full name."""
+        places = defaultdict(list)
+        for table, index, column in self._columns():
+            if column.secret:
+                places[f"{table.name}.{column.name}"].append((table, index))
+        return places
 
     @cached_property
     def _written(self) -> set[str]:

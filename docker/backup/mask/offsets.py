@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
 
 from backup.mask.dates import DAY, FIRST_DAY, LAST_DAY, Dates
-from backup.mask.leaks import ACCEPT, SampledRow
+from backup.mask.leaks import ACCEPT, Sample, SampledRow
 from backup.mask.report import Report
 from backup.mask.work import Column, Table
 
@@ -14,33 +14,43 @@ from backup.mask.work import Column, Table
 Move = tuple[str, int]
 
 
-def check(
-    tables: Sequence[Table],
-    sample: Callable[[Table], Iterable[SampledRow]],
-    dates: Dates,
-    report: Report,
-) -> None:
+def check(tables: Sequence[Table], sample: Sample, dates: Dates, report: Report) -> None:
     """Report the dates that do not follow their person; only the real ones stop the dump."""
-    unmoved, moved = [], {}
-    for table in (one for one in tables if one.person and one.action != "empty"):
-        for index, column in enumerate(table.columns):
-            moves = _moves(column, index, sample(table))
-            if any(days for _, days in moves):
-                moved[f"{table.name}.{column.name}"] = column, moves
-            elif moves:
-                unmoved.append(f"{table.name}.{column.name}")
+    unmoved, moved, apart = [], 0, []
+    for name, column, moves in _dated_columns(tables, sample, report):
+        if not any(days for _, days in moves):
+            unmoved.append(name)
+            continue
+        moved += 1
+        if not all(_agree(column, days, dates.offset(person).days) for person, days in moves):
+            apart.append(name)
+    # The samples of two large tables share few persons. So if one column is shifted by its person's
+    # primary key, that offset is expected everywhere.
+    if apart and len(apart) == moved:
+        apart = _apart_from_first_seen(_dated_columns(tables, sample, report))
     if unmoved:
         report.problems.append(
             f"Ces dates d'une personne ne sont pas décalées : {', '.join(unmoved)}. "
             "Une seule vraie date fait retrouver les autres. "
             f"Prenez {{shift: personne}}, {ACCEPT}."
         )
-    if apart := _moved_apart(moved, dates):
+    if apart:
         report.warnings.append(
             f"Ces dates ne reculent pas comme les autres dates de la même personne : "
             f"{', '.join(apart)}. Leur ordre est faussé. Désignez partout la même personne dans "
             f"shift, {ACCEPT}."
         )
+
+
+def _dated_columns(
+    tables: Sequence[Table], sample: Sample, report: Report
+) -> Iterator[tuple[str, Column, list[Move]]]:
+    """Yield each column that has dates of a person, with its full name and its moves."""
+    about_persons = [one for one in tables if one.person and one.action != "empty"]
+    for table in report.each("comparaison des dates", about_persons):
+        for index, column in enumerate(table.columns):
+            if moves := _moves(column, index, sample(table)):
+                yield f"{table.name}.{column.name}", column, moves
 
 
 def _moves(column: Column, index: int, rows: Iterable[SampledRow]) -> list[Move]:
@@ -64,27 +74,20 @@ def _day(value: str) -> date | None:
     return date.fromisoformat(found[0]) if found and FIRST_DAY <= found[0] <= LAST_DAY else None
 
 
-def _moved_apart(moved: dict[str, tuple[Column, list[Move]]], dates: Dates) -> list[str]:
-    """Return the columns in which some person has another offset than elsewhere."""
+def _agree(column: Column, one: int, other: int) -> bool:
+    # A change of summer time may put a local midnight on another day of UTC.
+    return abs(one - other) <= (1 if column.base == "timestamp with time zone" else 0)
 
-    def agree(column: Column, one: int, other: int) -> bool:
-        # A change of summer time may put a local midnight on another day of UTC.
-        return abs(one - other) <= (1 if column.base == "timestamp with time zone" else 0)
 
-    # The samples of two large tables share few persons. So if one column is shifted by its person's
-    # primary key, that offset is expected everywhere.
-    apart = [
-        name
-        for name, (column, moves) in moved.items()
-        if not all(agree(column, days, dates.offset(person).days) for person, days in moves)
-    ]
-    if len(apart) < len(moved):
-        return apart
+def _apart_from_first_seen(columns: Iterable[tuple[str, Column, list[Move]]]) -> list[str]:
+    """Return the moved columns in which some person has another offset than in an earlier one."""
     first_seen: dict[str, int] = {}
     apart = []
-    for name, (column, moves) in moved.items():
+    for name, column, moves in columns:
+        if not any(days for _, days in moves):
+            continue
         for person, days in moves:
             first_seen.setdefault(person, days)
-        if not all(agree(column, days, first_seen[person]) for person, days in moves):
+        if not all(_agree(column, days, first_seen[person]) for person, days in moves):
             apart.append(name)
     return apart

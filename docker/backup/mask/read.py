@@ -22,6 +22,8 @@ Batch = Sequence[Sequence[str]]
 BATCH_BYTES = 2**17
 # The sample holds this much of each value.
 SAMPLE_CHARACTERS = 4000
+# A longer value is not searched in the keys of other tables.
+KEY_CHARACTERS = 64
 MOSTLY_MIDNIGHTS = """
 SELECT count(*) FILTER (WHERE (moment AT TIME ZONE $1)::time = '00:00') > 0.9 * count(*)
 FROM ({select} WHERE {column} BETWEEN '1900-01-02' AND '2098-12-31' LIMIT 1000) AS sample (moment)
@@ -51,6 +53,8 @@ class Reader:
     codec: str
     time_zone: str
     sample_rows: int
+    # The number of rows of each table that has been read, by OID.
+    counts: dict[int, int] = field(default_factory=dict)
     # The time zone of each timestamptz column that holds days, by OID and name.
     _zones: dict[tuple[int, str], str] = field(default_factory=dict)
 
@@ -111,6 +115,15 @@ class Reader:
                 f"côtés, {ACCEPT}."
             )
 
+    def short_values(self, table: Table, column: Column) -> Iterator[Sequence[str]]:
+        """Yield by batches the original values of a column that are short and in ASCII."""
+        text = f'{column.sql}::text COLLATE "C"'
+        query = f"{table.select([text])} WHERE {text} ~ '^[ -~]{{1,{KEY_CHARACTERS}}}$'"
+        with self.report.collecting(table.name), self._batches(query) as batches:
+            for (values,) in batches:
+                self.report.progress(f"jointures de {table.name}")
+                yield values
+
     def look_up(self, table: Table, column: Column, values: Collection[str]) -> dict[str, str]:
         """Return the masked form of those of these values that a column has, in any row."""
         text = f'{column.sql}::text COLLATE "C"'
@@ -134,7 +147,6 @@ class Reader:
             for (fields,) in batches:
                 unique.reserve([unescaped(one) for one in fields if one != NULL])
                 self.report.progress(f"valeurs uniques de {table.name}.{column.name}")
-        unique.release_memory()
 
     def _holds_days(self, table: Table, column: Column) -> bool:
         if column.base != "timestamp with time zone":
@@ -161,6 +173,7 @@ class Reader:
     def _query(self, table: Table) -> str:
         """Return a query whose first column has the originals of the sampled rows, in JSON."""
         (count,) = self.session.execute(table.select(["pg_catalog.count(*)"])).fetchall()[0]
+        self.counts[table.oid] = count
         is_sampled = f"pg_catalog.random() * {count} < {self.sample_rows}"
         person = f'pg_catalog.concat({table.person or "NULL"}) COLLATE "C"'
         values = ", ".join([*map(_start, table.columns), person])

@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 import psycopg
 from backup.mask.keys import NotAnIntegerError, TooLongError
 from backup.mask.unique import ExhaustedError
+
+Item = TypeVar("Item")
 
 # This much always stays free for the other users of the disk.
 RESERVE, MIB = 2**30, 2**20
@@ -52,13 +55,22 @@ class Report:
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     _last_progress: float = 0
+    _position: str = ""
+
+    def each(self, step: str, items: Collection[Item]) -> Iterator[Item]:
+        """Yield the items of a step; meanwhile, the progress says which one is reached."""
+        for number, item in enumerate(items, 1):
+            self._position = f" ({number} sur {len(items)})"
+            self.progress(step)
+            yield item
+        self._position = ""
 
     def progress(self, step: str, done_bytes: int = 0) -> None:
         """Print the progress and check the free space, once a second."""
         if time.monotonic() > self._last_progress + 1:
             self._last_progress = time.monotonic()
             self.require_room(0)
-            print(json.dumps({"step": step, "done": done_bytes}), flush=True)
+            print(json.dumps({"step": step + self._position, "done": done_bytes}), flush=True)
 
     def require_room(self, needed: int) -> None:
         """Raise MaskError unless the disk has room for this many bytes."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from backup.mask.report import Report
 from psycopg import Connection
 
 # It logs in directly, so that no RESET leads back to the superuser.
@@ -68,15 +69,15 @@ UNION ALL SELECT format('GRANT EXECUTE ON ROUTINE %s TO {ROLE}', p.oid::regproce
 
 
 @contextmanager
-def lent(admin: Connection) -> Iterator[None]:
+def lent(admin: Connection, report: Report) -> Iterator[None]:
     """Create the role for the time of the block. After an error, the copy is only fit to erase."""
     admin.execute(f"CREATE ROLE {ROLE} LOGIN BYPASSRLS")
     for name, value in SETTINGS.items():
         admin.execute(f"ALTER ROLE {ROLE} SET {name} = '{value}'")
     changes = admin.execute(CHANGES).fetchall()
-    for change, _ in changes:
+    for change, _ in report.each("préparation de la copie", changes):
         admin.execute(change)
     yield
-    for undo in filter(None, (undo for _, undo in changes)):
+    for undo in report.each("remise en état de la copie", [undo for _, undo in changes if undo]):
         admin.execute(undo)
     admin.execute(f"DROP OWNED BY {ROLE}; DROP ROLE {ROLE}")

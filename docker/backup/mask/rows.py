@@ -65,7 +65,10 @@ class Masking:
             (size,) = admin.execute(SIZE, [rewritten]).fetchall()[0]
             # The rows are on the disk twice more: while they are sorted, and in their file.
             report.require_room(2 * size)
-            with rights.lent(admin), tempfile.TemporaryDirectory(dir=self.folder) as folder:
+            with (
+                rights.lent(admin, report),
+                tempfile.TemporaryDirectory(dir=self.folder) as folder,
+            ):
                 with self._connect(user=rights.ROLE) as session:
                     read = self._read_and_compare(session, report, Path(folder))
                 unread = {table.oid for table in self.tables} - read.keys()
@@ -87,18 +90,18 @@ class Masking:
         reader = Reader(
             session, rules, report, folder, self.codec, self.time_zone, self.sample_rows
         )
-        for table in self.tables:
+        for table in report.each("préparation des tables", self.tables):
             reader.prepare(table)
         read = {}
-        for table in self.tables:
+        for table in report.each("lecture des tables", self.tables):
             if reader.read(table):
                 read[table.oid] = table
-        for key in self.foreign_keys:
+        for key in report.each("clés étrangères", self.foreign_keys):
             if key.table in read and key.target in read:
                 reader.check_foreign_key(key, read[key.table], read[key.target])
         tables = list(read.values())
         report.problems.extend(Comparison(tables, reader.sample).problems())
-        kept.check(tables, reader.sample, report)
+        kept.check(tables, reader.sample, report, folder)
         offsets.check(tables, reader.sample, Dates(self.key.encode()), report)
         joins.check(tables, reader, report)
         return read

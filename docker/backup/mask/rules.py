@@ -14,7 +14,7 @@ from backup.mask.dates import Dates
 from backup.mask.french import FrenchValues, WordList
 from backup.mask.keys import Keys
 from backup.mask.text import NULL, SPECIAL, escaped, unescaped
-from backup.mask.unique import UniqueValues
+from backup.mask.unique import Reservations, UniqueValues
 from backup.mask.work import Column
 
 # It takes values that are not NULL, and returns their pseudonyms.
@@ -33,7 +33,7 @@ class Rules:
     def __init__(self, key: bytes, codec: str, folder: Path) -> None:
         self._key = key
         self._codec = codec
-        self._folder = folder
+        self._reservations = Reservations(folder / "unique.sqlite")
         self._dates = Dates(key)
         self._cached: Callable[..., str] = lru_cache(CACHED_VALUES)(operator.call)
         self._french_values = cache(self._french)
@@ -43,8 +43,9 @@ class Rules:
         """Return the reserved values of a column's domain, which `replace` uses from then on."""
         name = column.rule, column.domain
         if name not in self._unique:
-            path, draw = self._folder / f"{len(self._unique)}.sqlite", self._french(column).draw
-            self._unique[name] = UniqueValues(path, draw, ignore_case=column.ignore_case)
+            self._unique[name] = UniqueValues(
+                self._reservations, len(self._unique), self._french(column).draw, column.ignore_case
+            )
         return self._unique[name]
 
     def shift(self, fields: Sequence[str], people: Sequence[str], zone: str | None) -> list[str]:

@@ -24,13 +24,13 @@ FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'
 """
 NO_PATH = "SET search_path = ''"
 REWRITTEN = """
-WITH rewritten AS (SELECT unnest($1::oid[]) AS oid
-  UNION SELECT relid FROM unnest($1::oid[]) AS root, pg_partition_tree(root))
+SELECT unnest($1::oid[]) UNION SELECT relid FROM unnest($1::oid[]) AS root, pg_partition_tree(root)
 """
-SIZE = f"{REWRITTEN} SELECT coalesce(sum(pg_table_size(oid)), 0)::bigint FROM rewritten"  # noqa: S608  # constants
+SIZE = f"SELECT coalesce(sum(pg_table_size(oid)), 0)::bigint FROM ({REWRITTEN}) AS rewritten (oid)"  # noqa: S608  # constants
 # Foreign keys are added back after the rows, which validates them. So are NOT VALID constraints,
-# which the original rows may already violate.
-CONSTRAINTS = f"""{REWRITTEN}
+# which the original rows may already violate. PostgreSQL searches a constant array by hash,
+# whereas it would scan the rows of a subquery for each constraint.
+CONSTRAINTS = """
 SELECT name, ARRAY[coalesce(pg_partition_root(conrelid)::oid, conrelid),
     coalesce(pg_partition_root(confrelid)::oid, confrelid)],
   format('ALTER %s %s DROP CONSTRAINT %I', kind, name, conname),
@@ -41,8 +41,8 @@ FROM pg_constraint, LATERAL (SELECT 'TABLE', conrelid::regclass::text WHERE conr
   UNION ALL SELECT 'DOMAIN', contypid::regtype::text WHERE conrelid = 0) AS holder (kind, name)
 WHERE conparentid = 0 AND coninhcount = 0
   AND conrelid NOT IN (SELECT ftrelid FROM pg_foreign_table) AND (NOT convalidated
-    OR contype = 'f' AND (conrelid IN (TABLE rewritten) OR confrelid IN (TABLE rewritten)))
-"""  # noqa: S608  # constants
+    OR contype = 'f' AND (conrelid = ANY ($1::oid[]) OR confrelid = ANY ($1::oid[])))
+"""
 # Each row is a column's name or '', and a statement that tries one constraint on pg_temp.masked.
 TRIALS = """
 SELECT attname::text, format(
@@ -95,15 +95,16 @@ class Writer:
         """Rewrite or empty tables; ``unread`` has the OIDs of those whose rules have failed."""
         session, failed = self.session, set(unread)
         session.execute(NO_PATH)
-        constraints = session.execute(CONSTRAINTS, [[table.oid for table in tables]]).fetchall()
-        for _, _, drop, _, _ in constraints:
+        rewritten = session.execute(REWRITTEN, [[table.oid for table in tables]]).fetchall()
+        constraints = session.execute(CONSTRAINTS, [[oid for (oid,) in rewritten]]).fetchall()
+        for _, _, drop, _, _ in self.report.each("retrait des clés étrangères", constraints):
             session.execute(drop)
         session.execute(SEARCH_PATH)
-        for table in tables:
+        for table in self.report.each("écriture des tables", tables):
             if not self._replace_rows(table):
                 failed.add(table.oid)
         session.execute(NO_PATH)
-        for name, oids, _, add, comment in constraints:
+        for name, oids, _, add, comment in self.report.each("clés étrangères", constraints):
             # A foreign key to a table that has failed would only repeat that failure.
             if failed.isdisjoint(oids):
                 self.report.progress(f"clés étrangères de {name}")

@@ -152,7 +152,9 @@ def db_mask(
             command = shlex.join(["invoke", "db.mask", name, "--to", str(path)])
             raise CitadelleError(f"{path} n'existe pas : écrivez-le par « {command} ».")
         mask = mask_file.load(path) if path.exists() else mask_file.parse(path, "")
-        found = tables.read(Source.node(cluster.topology, Patroni(cluster).require_leader(), name))
+        source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
+        with Steps().step(f"Lecture du schéma de « {plain(name)} »"):
+            found = tables.read(source)
         if check:
             _check_mask(Plan(mask, name, found))
         else:
@@ -176,12 +178,13 @@ def _write_mask(plan: Plan, accept: str, persons: str) -> None:
     path = plan.mask.path
     # The columns that this run adds are not accepted, since nobody has read their suggestions.
     mask, accepted = plan.mask, 0
-    if accept:
-        mask = skeleton.refreshed(mask, plan.tables, only_keep=True)
-        mask, accepted = skeleton.accepted(mask, accept)
-    if persons:
-        mask = skeleton.with_persons(mask, plan.tables, persons)
-    mask, added = skeleton.completed(skeleton.refreshed(mask, plan.tables), plan.tables)
+    with Steps().step(f"Masque de {quantity(len(plan.roots), 'table')}"):
+        if accept:
+            mask = skeleton.refreshed(mask, plan.tables, only_keep=True)
+            mask, accepted = skeleton.accepted(mask, accept)
+        if persons:
+            mask = skeleton.with_persons(mask, plan.tables, persons)
+        mask, added = skeleton.completed(skeleton.refreshed(mask, plan.tables), plan.tables)
     if mask.text.rstrip() != plan.mask.text.rstrip() or not path.exists():
         mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
         files.replace(path.resolve(), mask.text.encode(), mode)

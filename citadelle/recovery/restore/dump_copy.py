@@ -42,8 +42,7 @@ def dump(
     warned: list[str] = []
     # A restore may take hours, and its tables will be those that the primary has now.
     if mask and not request.to and (leader := Patroni(cluster).leader()):
-        plan = Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name)))
-        checks.require(plan)
+        plan = _checked_plan(mask, Source.node(cluster.topology, leader, name), steps)
         warned = checks.risks(plan) + checks.warnings(plan)
         warn(*warned)
     key = ""
@@ -57,8 +56,7 @@ def dump(
         if removed := _leave_secrets_out(cluster, source):
             console.print(plain(f"Réglages secrets non repris : {', '.join(removed)}."))
         if mask:
-            plan = Plan(mask, name, tables.read(source))
-            checks.require(plan)
+            plan = _checked_plan(mask, source, steps)
             warn(*[warning for warning in checks.warnings(plan) if warning not in warned])
             # The rules run without a superuser's rights, and may search these indexes.
             collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
@@ -69,6 +67,13 @@ def dump(
         writer = sealed_writer.SealedWriter(source, recipients, copy.plan()["moment"], bool(mask))
         with steps.step(f"Dump chiffré de « {plain(name)} »") as report:
             writer.write(path, report)
+
+
+def _checked_plan(mask: Mask, source: Source, steps: Steps) -> Plan:
+    with steps.step("Le masque convient-il au schéma ?"):
+        plan = Plan(mask, source.database, tables.read(source))
+        checks.require(plan)
+    return plan
 
 
 @contextmanager

@@ -60,7 +60,8 @@ class Probes:
 
     def remove(self, number: int) -> None:
         """Leave a column out of the later searches."""
-        results, reach = self.results(number), self.reaches.pop(number)
+        results = self.results(number)
+        reach = self.reaches.pop(number)
         self.size -= len(results)
         probe = "DELETE FROM probes WHERE (value, result, number) = (?, ?, ?)"
         self._file.executemany(probe, _probes(number, results))

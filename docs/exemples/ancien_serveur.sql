@@ -9,12 +9,15 @@
 SET search_path = pg_catalog, pg_temp;
 -- Le mot de passe prouvera aussi le serveur ; md5, le défaut avant la version 14, ne le sait pas.
 SET password_encryption = 'scram-sha-256';
--- Une table que quelqu'un tient est attendue deux secondes, pour ne bloquer personne derrière : tout est alors
--- défait, et à rejouer.
+-- Une table que quelqu'un tient est attendue deux secondes, pour ne bloquer personne derrière : le lot de
+-- tables en cours est alors défait, et le script est à rejouer.
 SET lock_timeout = '2s';
 
 DO $$
 DECLARE
+  -- Une transaction traite au plus ce nombre de tables, car la table des verrous sert aussi à l'application.
+  lot CONSTANT int := 500;
+  faites int := 0;
   -- Les tables de l'application qui restent à publier : une extension apporte les siennes à l'arrivée.
   tables regclass[] := ARRAY(
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -28,16 +31,17 @@ DECLARE
   -- en tiennent lieu. Une table déjà publiée peut avoir perdu sa clé.
   sans_identite regclass[] := ARRAY(
     SELECT c.oid FROM pg_class c
-    WHERE (c.oid = ANY (tables) OR c.oid IN (SELECT r.prrelid FROM pg_publication_rel r
-                                             JOIN pg_publication p ON p.oid = r.prpubid WHERE p.pubname = 'citadelle'))
+    WHERE (c.oid IN (SELECT unnest(tables))
+        OR c.relreplident <> 'f' AND c.oid IN (
+          SELECT r.prrelid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
+          WHERE p.pubname = 'citadelle'))
       AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
-                      AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident END)
-      AND (c.oid = ANY (tables) OR c.relreplident <> 'f'));
+                      AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident END));
   publication oid := (SELECT oid FROM pg_publication WHERE pubname = 'citadelle');
   obstacles text[] := '{}';
   identites jsonb;
   colonne record;
-  une regclass;
+  une record;
   place regnamespace;
   delai text;
 BEGIN
@@ -69,7 +73,7 @@ BEGIN
       SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS colonnes FROM pg_index i
       WHERE i.indrelid = c.oid AND i.indimmediate AND (i.indisprimary OR i.indisreplident)
       ORDER BY i.indisreplident DESC LIMIT 1) AS cle ON true
-    WHERE c.oid = ANY (tables) ORDER BY c.oid::regclass::text, a.attnum
+    WHERE c.oid IN (SELECT unnest(tables)) ORDER BY c.oid::regclass::text, a.attnum
   LOOP
     -- Depuis la version 18, une table publiée en REPLICA IDENTITY FULL refuse aussi les UPDATE si elle en a une.
     IF colonne.generee AND (colonne.dans_la_cle
@@ -124,19 +128,30 @@ BEGIN
   END IF;
   -- Le commentaire de la publication garde l'identité qu'avait chaque table, d'après son OID.
   identites := coalesce(substring(obj_description(publication, 'pg_publication') FROM '^\{.*\}$'), '{}');
-  FOREACH une IN ARRAY sans_identite LOOP
-    identites := identites || (
-      SELECT jsonb_build_object(oid, CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'd' THEN 'DEFAULT' ELSE 'NOTHING' END)
-      FROM pg_class WHERE oid = une);
-    IF identites ->> une::oid::text <> 'FULL' THEN
-      EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY FULL', une);
-      RAISE NOTICE '% passe en REPLICA IDENTITY FULL.', une;
-    END IF;
-  END LOOP;
+  identites := identites || (
+    SELECT coalesce(jsonb_object_agg(oid, CASE relreplident
+      WHEN 'f' THEN coalesce(identites ->> oid::text, 'FULL') WHEN 'd' THEN 'DEFAULT' ELSE 'NOTHING' END), '{}')
+    FROM pg_class WHERE oid IN (SELECT unnest(sans_identite)));
   EXECUTE format('COMMENT ON PUBLICATION citadelle IS %L', identites);
   -- Une à une, partitions comprises : celle que l'application créera demain n'est pas publiée sans sa clé.
-  FOREACH une IN ARRAY tables LOOP
-    EXECUTE format('ALTER PUBLICATION citadelle ADD TABLE ONLY %s', une);
+  FOR une IN
+    SELECT c.oid::regclass AS nom, nouvelle IS NOT NULL AS a_publier,
+      sans_cle IS NOT NULL AND c.relreplident <> 'f' AS a_identifier
+    FROM unnest(tables::oid[]) AS nouvelle FULL JOIN unnest(sans_identite::oid[]) AS sans_cle ON sans_cle = nouvelle
+    JOIN pg_class c ON c.oid = coalesce(nouvelle, sans_cle) ORDER BY c.oid
+  LOOP
+    IF une.a_identifier THEN
+      EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY FULL', une.nom);
+      RAISE NOTICE '% passe en REPLICA IDENTITY FULL.', une.nom;
+    END IF;
+    IF une.a_publier THEN
+      EXECUTE format('ALTER PUBLICATION citadelle ADD TABLE ONLY %s', une.nom);
+    END IF;
+    faites := faites + 1;
+    IF faites % lot = 0 THEN
+      COMMIT;
+      RAISE NOTICE '% tables sont prêtes.', faites;
+    END IF;
   END LOOP;
 END
 $$;

@@ -5,44 +5,57 @@
 
 -- L'application ne peut substituer aucune fonction à celles que le superutilisateur appelle ici.
 SET search_path = pg_catalog, pg_temp;
--- Une table que quelqu'un tient est attendue deux secondes : tout est alors défait, et à rejouer.
+-- Une table que quelqu'un tient est attendue deux secondes : le lot de tables en cours est alors défait, et le
+-- script est à rejouer.
 SET lock_timeout = '2s';
 
 DO $$
 DECLARE
+  -- Une transaction traite au plus ce nombre de tables, car la table des verrous sert aussi à l'application.
+  lot CONSTANT int := 500;
+  faites int := 0;
   publication oid := (SELECT oid FROM pg_publication WHERE pubname = 'citadelle');
   identites jsonb := coalesce(substring(obj_description(publication, 'pg_publication') FROM '^\{.*\}$'), '{}');
-  entieres regclass[] := ARRAY(
-    SELECT c.oid FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid
-    WHERE r.prpubid = publication AND c.relreplident = 'f');
   compte oid := (SELECT oid FROM pg_roles WHERE rolname = 'citadelle' AND rolreplication AND rolbypassrls);
   slot name := (SELECT min(slot_name::text) FROM pg_replication_slots
                 WHERE database = current_database() AND slot_name ~ '^citadelle_');
   autres_bases name[];
   base name;
-  une regclass;
-  identite text;
+  une record;
 BEGIN
   IF slot IS NOT NULL THEN
     RAISE EXCEPTION 'Rien n''est changé, car Citadelle suit encore cette base : « invoke db.import NOM --finish » ou '
       '« --abandon ». Si elle ne connaît plus cet import : SELECT pg_drop_replication_slot(%);', quote_literal(slot);
   END IF;
 
-  DROP PUBLICATION IF EXISTS citadelle;
-  FOREACH une IN ARRAY entieres LOOP
-    identite := identites ->> une::oid::text;
-    IF identite IS NULL THEN
+  -- DROP PUBLICATION prend un verrou par table qu'elle liste encore : il ne lui en est laissé qu'un lot.
+  FOR une IN
+    WITH publiees AS (
+      SELECT c.oid, c.relreplident = 'f' AS entiere, n.nspname, c.relname FROM pg_publication_rel r
+      JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE r.prpubid = publication)
+    SELECT oid::regclass AS nom, entiere, identites ->> oid::text AS identite, (nspname, relname) IN (
+        SELECT t.schemaname, t.tablename FROM pg_publication_tables t JOIN pg_publication p USING (pubname)
+        WHERE pubname <> 'citadelle' AND (p.pubupdate OR p.pubdelete)) AS publiee_ailleurs
+    FROM (SELECT * FROM publiees WHERE entiere UNION ALL (SELECT * FROM publiees WHERE NOT entiere OFFSET lot)) AS t
+  LOOP
+    EXECUTE format('ALTER PUBLICATION citadelle DROP TABLE ONLY %s', une.nom);
+    IF une.entiere AND une.identite IS NULL THEN
       RAISE WARNING '% reste en REPLICA IDENTITY FULL, car son identité d''origine n''a pas été notée. Si vous ne '
-        'l''aviez pas choisie : ALTER TABLE ONLY % REPLICA IDENTITY DEFAULT;', une, une;
-    ELSIF identite NOT IN ('DEFAULT', 'NOTHING') THEN
-      CONTINUE;
-    ELSIF EXISTS (SELECT FROM pg_publication_tables t JOIN pg_publication p USING (pubname)
-                  WHERE format('%I.%I', t.schemaname, t.tablename) = une::text AND (p.pubupdate OR p.pubdelete)) THEN
-      RAISE WARNING '% reste en REPLICA IDENTITY FULL, car une autre publication en a besoin.', une;
-    ELSE
-      EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY %s', une, identite);
+        'l''aviez pas choisie : ALTER TABLE ONLY % REPLICA IDENTITY DEFAULT;', une.nom, une.nom;
+    ELSIF une.entiere AND une.identite IN ('DEFAULT', 'NOTHING') THEN
+      IF une.publiee_ailleurs THEN
+        RAISE WARNING '% reste en REPLICA IDENTITY FULL, car une autre publication en a besoin.', une.nom;
+      ELSE
+        EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY %s', une.nom, une.identite);
+      END IF;
+    END IF;
+    faites := faites + 1;
+    IF faites % lot = 0 THEN
+      COMMIT;
+      RAISE NOTICE '% tables ne sont plus publiées.', faites;
     END IF;
   END LOOP;
+  DROP PUBLICATION IF EXISTS citadelle;
 
   IF compte IS NULL THEN
     RETURN;

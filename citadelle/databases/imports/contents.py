@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import astuple, dataclass
 from typing import NamedTuple, Protocol
@@ -128,7 +128,7 @@ class Checkpoint:
     # On each server, the oldest transaction that the pass may not have seen.
     source_horizon: int
     target_horizon: int
-    unverified: list[int]
+    unverified: Collection[int]
 
 
 @dataclass(frozen=True)
@@ -304,9 +304,9 @@ class Comparison:
         last = self._checkpoints.get(pair.target.name)
         if last and last.definition == pair.definition:
             return last
-        return Checkpoint(pair.definition, 0, 0, [*range(BUCKETS)])
+        return Checkpoint(pair.definition, 0, 0, range(BUCKETS))
 
-    def _query(self, pair: Pair, table: Table, since: int, unverified: Iterable[int]) -> str:
+    def _query(self, pair: Pair, table: Table, since: int, unverified: Collection[int]) -> str:
         """Return the query that reads the buckets of the pair's source, or of its target."""
         aliases = {name: f"c{number}" for number, name in enumerate(pair.columns)}
         selected = [f"{identifier(name)} AS {alias}" for name, alias in aliases.items()]
@@ -319,14 +319,13 @@ class Comparison:
             key_hash = self._hash(key)
         # Partitions are published one by one, but a single table may be partitioned here.
         only = "" if table.partitioned else "ONLY "
-        mask = sum(1 << (BUCKETS - 1 - number) for number in unverified)
         return DIGEST.format(
             table=only + ".".join(map(identifier, pair.path)),
             columns=", ".join(selected) or "NULL",
             key_hash=key_hash,
             row_hash=self._hash(row),
             since=int(since),
-            unverified=f"{mask:0{BUCKETS // 4}x}",
+            unverified=_bitmap(unverified),
             last=BUCKETS - 1,
         )
 
@@ -336,6 +335,16 @@ class Comparison:
         if self._same_platform:
             return f"hashtextextended({text}, 0)"
         return f"('x' || md5(convert_to({text}, {literal(self._encoding)})))::bit(64)::int8"
+
+
+def _bitmap(buckets: Collection[int]) -> str:
+    """Return one bit for each bucket, in hexadecimal, with these buckets set."""
+    digits = BUCKETS // 4
+    # The first pass asks for every bucket of every table.
+    if len(buckets) == BUCKETS:
+        return "f" * digits
+    bits = sum(1 << (BUCKETS - 1 - number) for number in buckets)
+    return f"{bits:0{digits}x}"
 
 
 def _cast(pair: Pair, table: Table, column: str) -> str:

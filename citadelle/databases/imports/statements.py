@@ -102,10 +102,13 @@ FROM (SELECT format('%I.%I', nspname, relname) AS name
     SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))) AS one
 """
 SEQUENCE_NAMES = f"SELECT to_json(name) {OWN_SEQUENCES};"
-# Each sequence is read directly, to get its is_called flag.
+# Each sequence is read directly, to get its is_called flag. The application waits meanwhile, so one
+# round trip to the source reads a hundred of them.
 SEQUENCES = rf"""
-SELECT format('SELECT json_build_array(%L, last_value, is_called) FROM %s', name, name)
-{OWN_SEQUENCES} \gexec
+SELECT string_agg(
+  format('SELECT json_build_array(%L, last_value, is_called) FROM %s', name, name), ' UNION ALL ')
+FROM (SELECT name, row_number() OVER () / 100 AS batch {OWN_SEQUENCES}) AS numbered
+GROUP BY batch \gexec
 """  # noqa: S608  # ours
 # ancien_serveur.sql records, in its publication's comment, the identities that it has replaced.
 FORMER_IDENTITIES = rf"""

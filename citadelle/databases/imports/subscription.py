@@ -55,6 +55,8 @@ Declare = Callable[[Cluster, str, Mapping[str, str], Mapping[str, str]], Cluster
 
 # How long the start of the copy waits for the transactions that are open at the source.
 BEGIN_SECONDS = 300
+# Reading a catalog takes longer as the schema grows. The queries that poll do not.
+CATALOG_SECONDS, POLL_QUERY_SECONDS = 900, 60
 # Polling intervals: for the table copy, then for the last writes, while the application waits.
 COPY_POLL_SECONDS, CUTOVER_POLL_SECONDS = 2.0, 0.1
 # How far back the log is searched for an error; PostgreSQL retries every five seconds.
@@ -319,7 +321,7 @@ class Import:
 
     def _has_confirmed(self, position: str) -> bool:
         """Tell whether the source knows that everything up to this position has arrived."""
-        answer = self._there(CONFIRMED.format(position, self._slot))
+        answer = self._there(CONFIRMED.format(position, self._slot), seconds=POLL_QUERY_SECONDS)
         if answer in ("", "lost"):
             raise CitadelleError(
                 f"L'ancien serveur n'a plus le WAL de cet import (slot {self._slot}), qui est à "
@@ -396,14 +398,14 @@ class Import:
         return f"{re.sub(r'[^a-z0-9]', '_', name.lower())[:54]}_{digest}"
 
     def _state(self) -> State:
-        if not (found := self._here(STATE)):
+        if not (found := self._here(STATE, seconds=POLL_QUERY_SECONDS)):
             # Another command has run `--abandon` in the meantime.
             raise CitadelleError(f"« {self.database} » ne suit plus l'autre serveur.")
         return State(*json.loads(found))
 
     def _position(self) -> str:
         """Return the source's current WAL position, after checking that it is a valid LSN."""
-        found = self._there(POSITION)
+        found = self._there(POSITION, seconds=POLL_QUERY_SECONDS)
         if not re.fullmatch(r"[0-9A-F]+/[0-9A-F]+", found):
             raise CitadelleError(f"L'ancien serveur répond autre chose qu'une position : {found}")
         return found
@@ -436,12 +438,14 @@ class Import:
                 "Arrêtez l'application, puis relancez cette commande ; rien n'a changé."
             )
 
-    def _here(self, text: str, *, seconds: float = 60) -> str:
+    def _here(self, text: str, *, seconds: float = CATALOG_SECONDS) -> str:
         """Run SQL in the database, as the superuser."""
         topology = self.cluster.topology
         return run_sql(topology, self.leader, text, database=self.database, seconds=seconds).strip()
 
-    def _there(self, text: str, *, dsn_query: str = STORED_DSN, seconds: float = 60) -> str:
+    def _there(
+        self, text: str, *, dsn_query: str = STORED_DSN, seconds: float = CATALOG_SECONDS
+    ) -> str:
         """Run SQL on the source server; ``dsn_query`` selects its connection string."""
         return self._here(f"{HIDE_FROM_LOGS}{dsn_query} \\gset\n{CONNECT}{text}", seconds=seconds)
 

@@ -29,6 +29,7 @@ from citadelle.commands.shared import (
     create_env,
     current_cluster,
     handle_errors,
+    messages_to_stderr,
     write_json,
 )
 
@@ -211,7 +212,9 @@ def doctor(
             why += [*seen.full_disks, *(operation.message for operation in seen.operations)]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
-            found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))
+            with messages_to_stderr(when=True), Steps().step("Examen des bases") as report_progress:
+                facts = doctor_facts.read(cluster, seen.leader, report_progress)
+            found = doctor_.advise(seen, facts)
         except CitadelleError as error:
             raise CitadelleError("\n".join(map(str, [*seen.causes, error]))) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()

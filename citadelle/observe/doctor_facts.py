@@ -7,7 +7,7 @@ one exception is doctor_sequences.sql, which reads keys with their owner's right
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -129,6 +129,7 @@ DATABASE = {
             UNION ALL (SELECT 'multixact_age', oid FROM pg_class WHERE relkind IN ('r', 'm', 't')
                 ORDER BY mxid_age(relminmxid) DESC, relpages DESC LIMIT 1)) AS oldest""",
     "bloat": doctor_bloat.QUERY,
+    "sequence_ranges": doctor_sequences.RANGES,
     "unidentified": f"{replica_identity.PUBLISHED} LIMIT 20",
     "libraries": extensions.BROKEN,
     "extensions": """
@@ -237,10 +238,10 @@ KEYS_SECONDS = 180
 TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s'; SET jit = off;"
 
 
-def read(cluster: Cluster, primary: str) -> Facts:
+def read(cluster: Cluster, primary: str, report: Callable[[str], None] = lambda _: None) -> Facts:
     """Return all the statistics; raise CitadelleError if the primary does not answer."""
     topology, s = cluster.topology, cluster.settings
-    found = of_postgresql(topology, primary, s.databases)
+    found = of_postgresql(topology, primary, s.databases, report)
     there = declared.observe(topology, primary)
     found["lost"] = [{"text": t} for t in (*state.lost(s, there), *state.conflicts(s, there))]
     # A declared slot that is lost has its own remedy.
@@ -272,7 +273,12 @@ def read(cluster: Cluster, primary: str) -> Facts:
     return found
 
 
-def of_postgresql(topology: Topology, primary: str, known: Collection[str]) -> Facts:
+def of_postgresql(
+    topology: Topology,
+    primary: str,
+    known: Collection[str],
+    report: Callable[[str], None] = lambda _: None,
+) -> Facts:
     """Return the rows of the server and of its databases, of which ``known`` are declared.
 
     Each row of a database has its ``base``, and ``unseen`` has the databases that gave none.
@@ -290,8 +296,12 @@ def of_postgresql(topology: Topology, primary: str, known: Collection[str]) -> F
         for kind, rows in json.loads(output).items():
             found[kind] += [row | {"base": name, "declared": name in known} for row in rows]
     found["unseen"] = [{"base": one.name, "reason": one.reason} for one in answers.unread]
-    run = every_database.on_node(topology, primary, KEYS_SECONDS + QUERY_SECONDS * len(names))
-    keys = every_database.read(run, TIMEOUTS + doctor_sequences.SCRIPT, answers.outputs)
+    visits = [*doctor_sequences.visits(found.pop("sequence_ranges"))]
+    keys = []
+    for number, (bases, script) in enumerate(visits, start=1):
+        report(f"clés et séquences, lot {number} sur {len(visits)}")
+        run = every_database.on_node(topology, primary, KEYS_SECONDS + QUERY_SECONDS * len(bases))
+        keys.append(every_database.read(run, TIMEOUTS + script, bases))
     return found | doctor_sequences.facts_of(keys)
 
 

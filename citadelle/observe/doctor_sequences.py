@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from citadelle.base.numbers import count, quantity
@@ -14,6 +14,13 @@ from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
 from citadelle.observe.remedies import as_owner
 
 SCRIPT = Path(__file__).with_suffix(".sql").read_text(encoding="utf-8")
+# A session keeps about 12 kB for each table that it has opened, so it reads only one of these
+# ranges of sequences.
+RANGES = """
+    SELECT min(seqrelid)::int8 AS first, max(seqrelid)::int8 AS last
+    FROM (SELECT seqrelid, row_number() OVER (ORDER BY seqrelid) / 2000 AS batch FROM pg_sequence)
+        AS numbered GROUP BY batch ORDER BY batch"""
+LAST_OID = 2**32 - 1
 # Insertions fail at once if the first value that is taken comes within this many.
 NEAR_VALUES = 1000
 # A sequence that has no bound of its own stops at that of its type.
@@ -25,19 +32,36 @@ ERRORS = {
 }
 
 
-def facts_of(answers: Answers) -> Facts:
+def script(first: int = 0, last: int = LAST_OID) -> str:
+    """Return SCRIPT for the sequences in this range of OIDs."""
+    return f"\n\\set first {first:d}\n\\set last {last:d}\n{SCRIPT}"
+
+
+def visits(ranges: list[Row]) -> Iterator[tuple[list[str], str]]:
+    """Yield databases and the script to run in each; together they cover the rows of RANGES."""
+    ranges_in = Counter(row["base"] for row in ranges)
+    small = [name for name, total in ranges_in.items() if total == 1]
+    if small:
+        yield small, script()
+    for row in ranges:
+        if row["base"] not in small:
+            yield [row["base"]], script(row["first"], row["last"])
+
+
+def facts_of(readings: Iterable[Answers]) -> Facts:
     """Return the keys that SCRIPT found ahead of their sequence, and those that it did not read."""
     found: Facts = {"keys_ahead": [], "keys_unread": []}
-    for name, output in answers.outputs.items():
-        for line in filter(None, output.split("\n")):
-            row = json.loads(line) | {"base": name}
-            if "error" in row:
-                reason = ERRORS.get(row["error"], f"SQLSTATE {row['error']}")
-                found["keys_unread"].append(row | {"reason": reason})
-            else:
-                found["keys_ahead"].append(row)
-    for one in answers.unread:
-        found["keys_unread"].append({"base": one.name, "root": "", "reason": one.reason})
+    for answers in readings:
+        for name, output in answers.outputs.items():
+            for line in filter(None, output.split("\n")):
+                row = json.loads(line) | {"base": name}
+                if "error" in row:
+                    reason = ERRORS.get(row["error"], f"SQLSTATE {row['error']}")
+                    found["keys_unread"].append(row | {"reason": reason})
+                else:
+                    found["keys_ahead"].append(row)
+        for one in answers.unread:
+            found["keys_unread"].append({"base": one.name, "root": "", "reason": one.reason})
     return found
 
 

@@ -1,5 +1,5 @@
 -- Prints a line of JSON for each key that holds a value which its sequence has yet to give, or that
--- could not be read.
+-- could not be read. It covers the sequences whose OID is between :first and :last.
 --
 -- Planning a query on a table runs the application's index expressions, so the table's owner must
 -- read it. Unlike SET ROLE, a SECURITY DEFINER function lets no code take the session's role back.
@@ -61,11 +61,12 @@ END $body$ $create$ AS create_function \gset
 WITH RECURSIVE fed (sequence, root, relation, name) AS (
     SELECT sequence, coalesce(pg_partition_root(attrelid), attrelid), attrelid, attname FROM (
         SELECT objid, refobjid, refobjsubid FROM pg_depend JOIN pg_sequence ON seqrelid = objid
-        WHERE classid = 'pg_class'::regclass AND refobjsubid > 0
+        WHERE classid = 'pg_class'::regclass AND refobjsubid > 0 AND seqrelid BETWEEN :first AND :last
         UNION SELECT seqrelid, adrelid, adnum FROM pg_attrdef a
             JOIN pg_depend ON (classid, objid, refclassid) = (a.tableoid, a.oid, 'pg_class'::regclass)
             JOIN pg_sequence ON seqrelid = refobjid
         WHERE pg_get_expr(adbin, 0) = format('nextval(%L::regclass)', seqrelid::regclass)
+            AND seqrelid BETWEEN :first AND :last
     ) AS link (sequence, relation, number)
         JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
     UNION SELECT sequence, root, inhrelid, name FROM fed JOIN pg_inherits ON inhparent = relation

@@ -29,7 +29,7 @@ def test_time_grows_with_the_number_of_tables(server):
         "other rules": doctor_facts._query(others, doctor_facts.READ_SEQUENCES),
         "bloat": doctor_facts._query({"bloat": doctor_bloat.QUERY}),
         "identities": doctor_facts._query({"unidentified": replica_identity.PUBLISHED}),
-        "keys": f"{doctor_facts.TIMEOUTS}{doctor_sequences.SCRIPT}{KEYS_MEMORY}",
+        "keys": f"{doctor_facts.TIMEOUTS}{doctor_sequences.script()}{KEYS_MEMORY}",
     }
     for first, last in ((1, 2000), (2001, 20_000)):
         postgres.run_sql(server, "pg1", CREATE.format(first, last), database=BASE, seconds=3600)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from citadelle.base import shell
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import plain
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume, labels
 from citadelle.databases import collations, every_database, state
@@ -43,6 +44,17 @@ SELECT e.oid FROM pg_catalog.pg_extension e
 JOIN pg_catalog.pg_available_extensions a ON a.name = e.extname
 JOIN pg_catalog.pg_roles r ON r.oid = e.extowner
 WHERE r.rolsuper AND e.extversion <> a.default_version;
+"""
+# A session keeps about 12 kB for each table that it has opened, so it analyzes only one batch. A
+# partition is analyzed with its parent.
+BATCHES = """
+SELECT array_agg(oid) FROM (SELECT oid, row_number() OVER () / 1000 AS batch FROM pg_class
+  WHERE relkind IN ('r', 'm', 'p') AND relpersistence <> 't' AND NOT relispartition) AS tables
+GROUP BY batch;
+"""
+ANALYZE = r"""
+SELECT 'ANALYZE (SKIP_LOCKED) ' || string_agg(oid::regclass::text, ', ') FROM pg_class
+WHERE oid = ANY ({}) \gexec
 """
 
 
@@ -135,12 +147,19 @@ class DataDirectory:
         return LocatedName(f"{self.volume}-pg_upgrade", engine.where(self.image))
 
 
-def update_and_analyze(ask: RunSql) -> list[str]:
+def update_and_analyze(ask: RunSql, report: Callable[[str], None] = lambda _: None) -> list[str]:
     """After an upgrade, update extensions and refresh statistics; return the failures in French."""
     found = every_database.read(ask, EXTENSIONS)
     failures = [str(one) for one in found.unread]
     for name, outdated in found.outputs.items():
         extensions = (update_sql(int(number)) for number in outdated.split())
-        # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
-        failures += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
+        failures += collations.try_statements(ask, name, extensions)
+    tables = every_database.read(ask, BATCHES, found.outputs)
+    failures += map(str, tables.unread)
+    for name, output in tables.outputs.items():
+        batches = output.split()
+        for number, oids in enumerate(batches, start=1):
+            report(plain(f"{name} : lot {number} sur {len(batches)}"))
+            # ANALYZE also calls index functions, and may fail. Autovacuum covers what is skipped.
+            failures += collations.try_statements(ask, name, [ANALYZE.format(literal(oids))])
     return failures

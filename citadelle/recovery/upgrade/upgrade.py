@@ -287,8 +287,8 @@ def _finish(cluster: Cluster, steps: Steps) -> None:
     """Run the steps that clients need not wait for."""
     bootstrap.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
-    with steps.step(ANALYZED):
-        problems = pg_upgrade.update_and_analyze(collations.on_primary(cluster))
+    with steps.step(ANALYZED) as report:
+        problems = pg_upgrade.update_and_analyze(collations.on_primary(cluster), report)
     with steps.step("Réplicas copiés du primaire") as report:
         readiness.wait_replicas(cluster, report)
     problems += enforcement.start_cluster(cluster, steps)
@@ -346,8 +346,8 @@ def rehearse(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
         collations.forget_versions(run, collations.library_changes(cluster.topology, new.topology))
         failed = collations.rebuild(run, collations.outdated(run), steps)
         collations.raise_if_failed(failed, f"invoke upgrade --to {version} --rehearse")
-        with steps.step(ANALYZED):
-            refused = pg_upgrade.update_and_analyze(run)
+        with steps.step(ANALYZED) as report:
+            refused = pg_upgrade.update_and_analyze(run, report)
     finally:
         copy.remove()
     return Rehearsal(size, dict(steps.durations), refused)

@@ -108,6 +108,7 @@ def db_import(
                     "« invoke up »."
                 )
             password = ask_secret(f"Mot de passe de « {ACCOUNT} », là-bas : ")
+            console.print("  … Examen des tables, ici et là-bas")
             if _has_place(found):
                 found.begin(source or name, password, declare_settings, warn)
             else:

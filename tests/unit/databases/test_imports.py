@@ -25,7 +25,7 @@ from tests.unit import factory
 @pytest.mark.parametrize("answer", ["", "0/0' \\! id", "0/1F\n\\! id", "0/1F;"])
 def test_invalid_wal_position_is_refused(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The WAL position goes into a psql script, where a backslash would start a command."""
-    monkeypatch.setattr(Import, "_there", lambda *_: answer)
+    monkeypatch.setattr(Import, "_there", lambda *_, **_options: answer)
 
     with pytest.raises(CitadelleError, match="autre chose"):
         Import(factory.cluster(), "pg1", "app")._position()

@@ -11,6 +11,8 @@
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
 # wheels/requirements.txt). Written without BuildKit-only syntax: an old engine builds it too.
+# The context also holds citadelle/shared, with its constants in shell/ and extension/shared.h
+# (citadelle/deploy/images/shared_files.py).
 # An image's tag is the digest of its stages and of the files that they copy, so it copies only what it
 # runs. It then runs `register`.
 ARG BASE
@@ -44,6 +46,9 @@ RUN apt-get update && apt-get dist-upgrade -y && rm -rf /var/lib/apt/lists/*
 FROM base AS pod
 RUN apt-get update && apt-get install -y iproute2 nftables python3 && rm -rf /var/lib/apt/lists/*
 COPY register /usr/local/sbin/
+COPY citadelle/__init__.py /usr/local/lib/citadelle/citadelle/
+COPY citadelle/shared/__init__.py citadelle/shared/name_resolution.py /usr/local/lib/citadelle/citadelle/shared/
+COPY shell/name_resolution.sh /usr/local/lib/citadelle/shell/
 COPY pod /usr/local/lib/citadelle/pod
 RUN register && find /usr/local/lib/citadelle/pod -type f -perm -100 -exec ln -st /usr/local/sbin {} +
 ENTRYPOINT ["/usr/local/sbin/guard"]
@@ -66,6 +71,7 @@ RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /
  && install -d -m 0755 -o postgres -g postgres /var/lib/journal
 COPY log/keep /usr/local/sbin/
 COPY log /usr/local/lib/citadelle/log
+COPY citadelle/shared/log_paths.py /usr/local/lib/citadelle/citadelle/shared/
 COPY backup/repository/clocks.py backup/repository/state_files.py /usr/local/lib/citadelle/backup/repository/
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
@@ -83,6 +89,8 @@ COPY backup/mirror.py /usr/local/lib/citadelle/backup/
 COPY backup/repository /usr/local/lib/citadelle/backup/repository
 COPY backup/archives /usr/local/lib/citadelle/backup/archives
 COPY backup/copies /usr/local/lib/citadelle/backup/copies
+COPY citadelle/shared/dumps.py citadelle/shared/repository_*.py citadelle/shared/wal.py \
+     /usr/local/lib/citadelle/citadelle/shared/
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
@@ -132,6 +140,7 @@ RUN groupadd -g ${UID_ETCD} etcd && useradd -r -u ${UID_ETCD} -g etcd -d /var/li
  && rm -rf /var/lib/apt/lists/* /usr/bin/etcdutl \
  && install -d -m 0700 -o etcd -g etcd /var/lib/citadelle/etcd
 COPY log/capture /usr/local/bin/
+COPY shell/log_paths.sh /usr/local/lib/citadelle/shell/
 RUN install -d -o etcd -g etcd /var/spool/citadelle
 COPY etcd/start /usr/local/bin/
 USER etcd
@@ -143,6 +152,7 @@ RUN groupadd -g ${UID_HAPROXY} haproxy \
  && useradd -r -u ${UID_HAPROXY} -g haproxy -d /var/lib/citadelle haproxy \
  && apt-get update && apt-get install -y haproxy socat curl tini && rm -rf /var/lib/apt/lists/*
 COPY log/capture /usr/local/bin/
+COPY shell/log_paths.sh /usr/local/lib/citadelle/shell/
 # A gateway starts as root, without the capability to write in another account's folder.
 RUN install -d -m 0775 -o haproxy -g root /var/spool/citadelle
 # tini adopts the process that copies the log, for which HAProxy's master would wait before it exits.
@@ -162,6 +172,9 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
 COPY --chown=pgbouncer pgbouncer/image.ini /etc/pgbouncer/image.ini
 COPY pgbouncer/start log/capture /usr/local/bin/
+COPY shell/log_paths.sh /usr/local/lib/citadelle/shell/
+COPY citadelle/__init__.py /usr/local/lib/citadelle/citadelle/
+COPY citadelle/shared/__init__.py citadelle/shared/pooler.py /usr/local/lib/citadelle/citadelle/shared/
 COPY register /usr/local/sbin/
 COPY pgbouncer /usr/local/lib/citadelle/pgbouncer
 RUN register && install -d -o pgbouncer -g pgbouncer /var/spool/citadelle
@@ -273,6 +286,8 @@ COPY backup/repository /usr/local/lib/citadelle/backup/repository
 COPY backup/restore /usr/local/lib/citadelle/backup/restore
 COPY backup/archives /usr/local/lib/citadelle/backup/archives
 COPY overrides /usr/local/lib/citadelle/overrides
+COPY citadelle /usr/local/lib/citadelle/citadelle
+COPY shell /usr/local/lib/citadelle/shell
 COPY register /usr/local/sbin/
 # Patroni's own modules import ours, which fail here if what they replace has changed.
 RUN register && cd /opt/patroni/lib/python3.*/site-packages \

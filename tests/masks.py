@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases import sealed_writer
 from citadelle.databases.masking import job, mask_file, skeleton, tables
 from citadelle.databases.masking.plan import Plan
-from citadelle.machines.data_volumes import PGDATA
+from citadelle.shared.data_paths import PGDATA
 
 KEY = "k3y" * 16
 

@@ -5,18 +5,20 @@ import secrets
 from contextlib import contextmanager
 
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import PACKAGE, ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs, Volume
 from citadelle.clients.oneoff.jobs import PROGRAMS_FOLDER
 from citadelle.deploy.images import image_build
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import PGDATA
 
 START = f"""
 initdb --no-sync --auth=trust --encoding=UTF8 {PGDATA}/main > /dev/null
 exec postgres.distrib -D {PGDATA}/main --hot-standby=off --fsync=off --max-prepared-transactions=2
 """
+# The checkout's programs need its shared package, which may be newer than the image's.
+SHARED = Bind(str(PACKAGE / "shared"), f"{PROGRAMS_FOLDER}/citadelle/shared", read_only=True)
 
 
 def pg_image(request):
@@ -34,7 +36,8 @@ def postgresql(image, start=START, more_mounts=(), sockets=None):
     name = f"citadelle-standalone-{secrets.token_hex(4)}"
     code = Bind(str(ROOT / "docker/backup"), f"{PROGRAMS_FOLDER}/backup", read_only=True)
     sockets = sockets or Tmpfs("/run/postgresql", UID[Role.COPY])
-    mounts = [code, Volume("", PGDATA), Tmpfs("/tmp", UID[Role.COPY]), sockets, *more_mounts]
+    scratch = Tmpfs("/tmp", UID[Role.COPY])
+    mounts = [code, SHARED, Volume("", PGDATA), scratch, sockets, *more_mounts]
     server = Confined(image, user="postgres", mounts=mounts, labels=UNLISTED)
     server.detach(name, "sh", "-euc", start)
 

@@ -28,6 +28,7 @@ from citadelle.model.env import keyring
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import credentials
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 
 DATA_BYTES = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 # The estimate of a full backup is raised by this factor, and this much stays free for the WAL.
@@ -99,7 +100,7 @@ def _refuse_full(cluster: Cluster, found: Repository) -> None:
     size = int(postgres.run_sql(topology, leader, DATA_BYTES, seconds=pgbackrest.READ_SECONDS))
     ratios = [1.0, *(one.stored / one.size for one in found.backups if one.kind == "full")]
     needed = int(size * ratios[-1] * MARGIN) + RESERVE_BYTES
-    argv = ("df", "--output=avail", "-B1", "/var/lib/pgbackrest/backup")
+    argv = ("df", "--output=avail", "-B1", f"{REPOSITORY_PATH}/backup")
     free = int(engine.execute(pgbackrest.jobs_container(topology), *argv).split()[-1])
     if free < needed:
         raise CitadelleError(

@@ -19,6 +19,7 @@ from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import joined
 from citadelle.observe import diagnosis, node_progress, probe, routes, status, translate
+from citadelle.shared.etcd_keys import QUARANTINE
 
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
@@ -52,7 +53,7 @@ def wait_commits(cluster: Cluster, report: Callable[[str], None] = lambda _: Non
         senders = patroni.state(leader).get("replication", [])
         if any(sender["sync_state"] == "sync" for sender in senders):
             return None
-        quarantined = etcd.read_keys(cluster).below(etcd.QUARANTINE)
+        quarantined = etcd.read_keys(cluster).below(QUARANTINE)
         if not set(cluster.topology.present(cluster.pg)) - {leader, *quarantined}:
             raise CitadelleError(f"{leader} est seul, et {COMMITS_BLOCKED}.")
         states = _states(patroni)

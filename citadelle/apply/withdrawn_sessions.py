@@ -24,6 +24,7 @@ from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import REFUSED_GROUP
+from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 SECONDS = 60
 ADVICE = (
@@ -252,7 +253,7 @@ def _on_pooler(topology: Topology, node: str, judge: Judge) -> None:
     try:
         clients = pooler_clients(topology, node)
     except CitadelleError:
-        if _answers(topology, node, pgbouncer.SOCKET_DIRECTORY, topology.settings.pgbouncer_port):
+        if _answers(topology, node, SOCKET_DIRECTORY, topology.settings.pgbouncer_port):
             raise
         return
     if not clients:

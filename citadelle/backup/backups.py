@@ -22,11 +22,12 @@ from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.parsing.schedule import BACKUP_TYPES
 from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.shared import data_paths
+from citadelle.shared.repository_layout import STANZA
 
 NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
 DAY = 24 * 3600
@@ -43,9 +44,9 @@ SELECT count(*) FROM pg_ls_archive_statusdir()
 WHERE name ~ '^[0-9A-F]+.ready$' AND left(name, 24) COLLATE "C" <= '{}';
 """
 # This counts the segments that docker/monitor/archive.py has yet to send.
-UNARCHIVED = """
-SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f ~ '-';
-"""
+UNARCHIVED = f"""
+SELECT count(*) FROM pg_ls_dir('{data_paths.UNARCHIVED}', true, false) AS f WHERE f ~ '-';
+"""  # noqa: S608  # a constant
 # A flush fails after this long without any segment being archived.
 FLUSH_SECONDS = 60
 # After this long, the causes that waiting cannot cure are looked for.
@@ -256,7 +257,7 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
         return
     known = pgbackrest.state(cluster.topology)
     s = cluster.settings
-    if s.backup_stanza in known.get("stanzas", [FIRST]) and known["version"] == s.pg_major:
+    if s.backup_stanza in known.get("stanzas", [STANZA]) and known["version"] == s.pg_major:
         return
     with steps.step("Dépôt des sauvegardes"):
         if "stanzas" in known:

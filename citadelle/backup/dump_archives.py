@@ -11,8 +11,8 @@ from rich.table import Table
 from citadelle.backup.repository import Repository, format_time
 from citadelle.base.numbers import size
 from citadelle.base.progress import plain, printable, table
-from citadelle.clients.repository_records import ArchiveRow, MissingRow
 from citadelle.model.settings import Settings
+from citadelle.shared.repository_records import ArchiveRow, MissingRow
 
 
 def as_table(repository: Repository, settings: Settings) -> Table:

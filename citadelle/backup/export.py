@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO, NamedTuple, cast
 
 from citadelle.backup import backups, fetch, repository
-from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import Source
 from citadelle.base import call_log
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -34,6 +34,7 @@ from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import disk_layout
+from citadelle.shared.repository_layout import ARCHIVES_FOLDER, REPOSITORY_PATH, STANZA
 
 # This file records the export that a repository was loaded from.
 ORIGIN = f"{REPOSITORY_PATH}/backup/export"
@@ -48,7 +49,7 @@ MANIFEST, SIGNATURE = "manifeste.jsonl", "manifeste.hmac"
 REPOSITORY, IMAGES, PARTIAL = "depot/", "images.tar", ".partiel"
 # File names are validated because they come from the repository's host, which may be compromised.
 NAME = re.compile(
-    rf"{re.escape(IMAGES)}|{REPOSITORY}((archive|backup)/main[-0-9]*|backup/archives)"
+    rf"{re.escape(IMAGES)}|{REPOSITORY}((archive|backup)/{STANZA}[-0-9]*|{ARCHIVES_FOLDER})"
     r"(/(?!\.\.?(/|$))[^/\0]+)+"
 )
 CHUNK_BYTES = 2**20

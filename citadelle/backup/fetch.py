@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
-from citadelle.backup.restore_source import REPOSITORY_PATH, Source, UnusableError
+from citadelle.backup.restore_source import Source, UnusableError
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -19,6 +19,7 @@ from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
 from citadelle.model.topology.roles import Role
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
 PROGRAM = jobs.program_command("backup/mirror.py")

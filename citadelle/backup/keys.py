@@ -17,6 +17,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, keyring, repository
 from citadelle.model.parsing import backup_keys
 from citadelle.model.settings import Settings
+from citadelle.shared.repository_layout import STANZA
 
 ROTATE = "« invoke rotate --backup-key »"
 IN_USE = shell.load(__file__, "keys_in_use.sh")
@@ -75,7 +76,7 @@ def warnings(cluster: Cluster, found: Repository | None) -> Iterator[str]:
     if found and unfinished(cluster.settings, found):
         yield f"Le remplacement de la clé des sauvegardes est inachevé : {ROTATE} le termine."
     home, stanza = cluster.home, cluster.settings.backup_stanza
-    if stanza in (backup_keys.FIRST, vault.backup_stanza(home)):
+    if stanza in (STANZA, vault.backup_stanza(home)):
         return
     stored = env_file.read(home.env_file).values[backup_keys.CURRENT]
     if not repository.is_pushed(home, stored):

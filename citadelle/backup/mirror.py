@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from citadelle.backup.repository import Repository
 from citadelle.base.numbers import duration
-from citadelle.clients.repository_records import CopyStatus
 from citadelle.model.topology import Topology
+from citadelle.shared.repository_records import CopyStatus
 
 # This is the threshold of the CopieEnRetard alert.
 OLD_SECONDS = 3600

@@ -11,18 +11,18 @@ from zoneinfo import ZoneInfo
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
-from citadelle.clients.repository_records import (
+from citadelle.clients.repository_records import State
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+from citadelle.shared.repository_layout import STANZA
+from citadelle.shared.repository_records import (
     ArchiveRow,
     BackupRow,
     CopyStatus,
     DrillRow,
     Gap,
     MissingRow,
-    State,
 )
-from citadelle.model.parsing.backup_keys import FIRST
-from citadelle.model.settings import Settings
-from citadelle.model.topology import Topology
 
 # This returns the primary's time, then that of its last archiving failure. Only the repository
 # knows the last success, because PostgreSQL counts dropped WAL as archived.
@@ -52,7 +52,7 @@ class Backup:
     damage: str = ""
     # An abandoned backup is on a timeline outside the cluster's history.
     abandoned: bool = False
-    stanza: str = FIRST
+    stanza: str = STANZA
     # The last backup of each period has the date of the last commit that a replay from it reaches.
     reaches: datetime | None = None
 
@@ -118,7 +118,7 @@ class Repository:
     full: bool = False
     # These are the stanza of the current key, then those that no key opens, those whose rotation
     # is unfinished, and those that the retention has removed (docker/backup/repository/stanzas.py).
-    stanza: str = FIRST
+    stanza: str = STANZA
     locked: tuple[str, ...] = ()
     rotating: tuple[str, ...] = ()
     expired: tuple[str, ...] = ()
@@ -243,7 +243,7 @@ def read(state: State, failed_at: float | None = None, clock: Clock | None = Non
         damaged_nodes=state.get("damaged_nodes", {}),
         failure=state.get("failure", ""),
         full=state.get("full", False),
-        stanza=state.get("stanza", FIRST),
+        stanza=state.get("stanza", STANZA),
         locked=tuple(state.get("locked", ())),
         rotating=tuple(state.get("rotating", ())),
         expired=tuple(state.get("expired", ())),
@@ -268,7 +268,7 @@ def _backup(row: BackupRow) -> Backup:
         version=row.get("version", ""),
         damage=row.get("damage", ""),
         abandoned=row.get("abandoned", False),
-        stanza=row.get("stanza", FIRST),
+        stanza=row.get("stanza", STANZA),
         reaches=_optional_moment(row.get("reaches")),
     )
 

@@ -19,8 +19,7 @@ from citadelle.deploy import delivery, images
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import COPY, UID, Container, Role
-
-REPOSITORY_PATH = "/var/lib/pgbackrest"
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 
 
 class UnusableError(CitadelleError):

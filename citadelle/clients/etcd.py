@@ -23,6 +23,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import PATRONI_USER
 from citadelle.model.topology.inventory import possible_names
+from citadelle.shared.etcd_keys import HEALTH, QUARANTINE, SUCCESSION
 
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
@@ -34,14 +35,12 @@ LEADER_STATE_KEYS = (
     "leader",
     "members/",
     "status",
-    "succession/",
+    SUCCESSION,
     "sync",
 )
 
-# With a node's name appended, this key keeps its Patroni from running (docker/overrides/etcd3.py).
-QUARANTINE = "quarantine/"
-# Its value is the node that `invoke failover` promoted, or tells that a restore is doing or has
-# done without this one, or that its site was lost.
+# A QUARANTINE key holds the node that `invoke failover` promoted, or tells that a restore is doing
+# or has done without this one, or that its site was lost.
 RESTORING, RESTORED, SITE_LOST = "restoring ", "restored", "site-lost"
 
 
@@ -295,7 +294,7 @@ class Keys:
 
     def damaged(self, node: str) -> bool:
         """Tell whether a node has reported a page checksum failure."""
-        return bool(self.json(f"health/{node}").get("checksum_failures"))
+        return bool(self.json(HEALTH + node).get("checksum_failures"))
 
 
 def read_keys(cluster: Cluster) -> Keys:

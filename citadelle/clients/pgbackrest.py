@@ -14,12 +14,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.repository_records import State
 from citadelle.model.topology import Topology
+from citadelle.shared.repository_layout import LOCK_PATH, PGBACKREST, STANZA
 
-STANZA = "main"
-COMMAND = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", f"--stanza={STANZA}")
 KEEPER = ("python3", "/usr/local/lib/citadelle/backup/keeper.py")
 # These files of lock-path make every command of the container fail.
-STOP_FILES = f"cd /tmp/pgbackrest 2> /dev/null && ls -d all.stop {STANZA}.stop 2> /dev/null; true"
+STOP_FILES = f"cd {LOCK_PATH} 2> /dev/null && ls -d all.stop {STANZA}.stop 2> /dev/null; true"
 # A repository that is down is reported within this time.
 PROBE_SECONDS = 10
 # A four-week repository has hundreds of thousands of segments, and may be busy.
@@ -98,7 +97,7 @@ def record_rebuild(topology: Topology, node: str) -> None:
 
 def run(topology: Topology, *words: str, seconds: float = 60) -> str:
     """Run a pgBackRest command and return its output."""
-    return engine.execute(jobs_container(topology), *COMMAND, *words, seconds=seconds)
+    return engine.execute(jobs_container(topology), *PGBACKREST, *words, seconds=seconds)
 
 
 def new_stanza(topology: Topology, order: str, name: str) -> None:
@@ -147,7 +146,7 @@ def stopped(topology: Topology, nodes: Sequence[str]) -> list[str]:
         options = ("" if file == "all.stop" else f" --stanza={STANZA}" for file in files)
         return [
             f"pgBackRest a été arrêté dans {name} par « pgbackrest stop » : sur sa machine, "
-            f"« docker exec {container} {' '.join(COMMAND[:2])}{option} start »"
+            f"« docker exec {container} {' '.join(PGBACKREST[:2])}{option} start »"
             for option in options
         ]
 

@@ -27,12 +27,11 @@ from citadelle.clients.ssh import tunnel
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
+from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 # The admin console is this virtual database.
 CONSOLE = "pgbouncer"
-# The container's private tmpfs (docker/compose.yaml), and the file in which a command that pauses
-# the clients names its resume timer.
-SOCKET_DIRECTORY = "/run/pgbouncer"
+# A command that pauses the clients names its resume timer in this file.
 PAUSE_TOKEN = f"{SOCKET_DIRECTORY}/citadelle.operate.pause"
 # No application enters this entry, by which the pooler reads passwords and settings.
 LOOKUP = "postgres"

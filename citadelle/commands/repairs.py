@@ -15,6 +15,7 @@ from citadelle.commands.shared import (
     current_cluster,
     handle_errors,
 )
+from citadelle.shared.etcd_keys import QUARANTINE
 
 AGAIN = "relancez la même commande"
 
@@ -29,7 +30,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
     from citadelle.recovery.repair import rebuild
 
     def confirmed() -> None:
-        if node in cluster.pg and etcd.QUARANTINE + node in etcd.read_keys(cluster).texts:
+        if node in cluster.pg and QUARANTINE + node in etcd.read_keys(cluster).texts:
             warn(f"{node} peut avoir la seule copie d'écritures acquittées.")
         if node in cluster.pg and cluster.settings.synchronous_strict == "oui":
             warn("SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie.")

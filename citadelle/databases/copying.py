@@ -23,12 +23,12 @@ from citadelle.databases.dump import dump_text, left_out, loading
 from citadelle.databases.dump.dump_survey import Reading, Survey
 from citadelle.databases.dump.dump_text import Items, Rows
 from citadelle.databases.dump.load_job import FileOptions, LoadJob, Outcome, Report, with_progress
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier, literal
+from citadelle.shared.dumps import LOADER
 
 # pg_cron exists in one database only, and a copy must not follow another server.
 OPTIONS = ("--create", "--exclude-extension=pg_cron", "--no-subscriptions")

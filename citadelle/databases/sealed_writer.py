@@ -18,10 +18,11 @@ from citadelle.databases import collations
 from citadelle.databases.dump.source import Source
 from citadelle.model.catalog.secret_settings import may_hold_key
 from citadelle.model.parsing.quoting import identifier
+from citadelle.shared.dumps import MANIFEST_SUFFIX, ROLES_SUFFIX
 
 SUFFIX = ".dump.age"
 # The parts that docker/backup/archives/sealed_dump.py writes, and what each adds to the name.
-PARTS = {"roles": ".roles.age", "dump": "", "manifest": ".json"}
+PARTS = {"roles": ROLES_SUFFIX, "dump": "", "manifest": MANIFEST_SUFFIX}
 SESSION = f"{collations.SESSION}SET event_triggers = off; SET client_min_messages = error;"
 # A prepared transaction would hold its locks for ever. sealed_dump.py leaves out subscriptions.
 DETACH = r"""

@@ -36,9 +36,10 @@ from citadelle.model.topology import (
     kept_logs,
     open_files,
 )
-from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
+from citadelle.model.topology.disk_layout import GAUGES, gauges
 from citadelle.model.topology.inventory import LocatedName, Machine, kind_of, possible_names
 from citadelle.model.topology.roles import OPERATOR, TOOLS, UID, Container
+from citadelle.shared.data_paths import WAL_DISK
 
 TEMPLATE = "compose.yaml.j2"
 # This file is written beside build/compose.env.
@@ -90,7 +91,7 @@ def file(
         definitions=defined or defaultdict(str),
         volumes=[v for v in delivery.volumes(topology) if here(v.partition("-")[2])],
         here=here,
-        wal=WAL,
+        wal=WAL_DISK,
         gauges=partial(_gauges, topology),
         logs={c.name: _log_mounts(topology, c) for c in topology.containers},
         kind_of=kind_of,

@@ -16,6 +16,7 @@ from citadelle.model.topology import LOAD_BALANCERS, Topology, kept_logs
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
 from citadelle.model.topology.inventory import kind_of, possible_names
 from citadelle.model.topology.roles import Container, Role
+from citadelle.shared.name_resolution import MARK
 
 # For each listener of a pod: the connections that its packet filter allows from each node of the
 # flow table, and from all other addresses together. A node needs a few health checks or calls at a
@@ -65,7 +66,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "probes": timeouts.node_probes(topology.settings),
         "overload_seconds": timeouts.overload_seconds(topology.settings),
         "probe_seconds": timeouts.NODE_PROBE_SECONDS,
-        "mark": dns_names.MARK if dns_names.named_servers(topology, container) else None,
+        "mark": MARK if dns_names.named_servers(topology, container) else None,
     }
     if container.role is not Role.TOOLS:
         values["dc"] = topology.datacenter(container.node)

@@ -28,10 +28,10 @@ from citadelle.lab.load.ledger_table import LedgerTable
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.lab.report import writer
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
+from citadelle.shared.data_paths import PGDATA
 
 # The load is light, because the cluster goes on serving its applications.
 LOAD = LoadPlan(threads=2, rate=50)

@@ -10,9 +10,8 @@ from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import DATA, PGDATA, UNARCHIVED
 
-DATA = "/var/lib/citadelle"
-PGDATA = f"{DATA}/pgdata"
 # This creates an empty data directory, which a replica then fills by cloning the primary.
 CREATE_PGDATA = (
     f"mkdir -p {PGDATA}; chown {UID[Role.PG]}:{UID[Role.PG]} {PGDATA}; chmod 750 {PGDATA}"
@@ -39,13 +38,15 @@ def run_on_node(cluster: Cluster, node: str, script: str) -> str:
 
 def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
     """Create the folder of docker/backup/keep-wal on volumes made by an earlier release."""
-    folder, owner = f"{DATA}/unarchived", UID[Role.PG]
+    owner = UID[Role.PG]
     for node in nodes:
         try:
-            engine.execute(cluster.topology.container(node), "test", "-w", folder)
+            engine.execute(cluster.topology.container(node), "test", "-w", UNARCHIVED)
         except CitadelleError:
             run_on_node(
-                cluster, node, f"mkdir -p -m 700 {folder}; chown -h {owner}:{owner} {folder}"
+                cluster,
+                node,
+                f"mkdir -p -m 700 {UNARCHIVED}; chown -h {owner}:{owner} {UNARCHIVED}",
             )
 
 

@@ -12,6 +12,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
 from citadelle.model.settings import Settings
 from citadelle.model.topology.inventory import Machine
+from citadelle.shared.name_resolution import RESOLVER_UID
 
 # This is the lookup that docker/pod/resolver.py makes. getent exits with 2 for "not found".
 LOOKUP = 'getent --service=dns ahostsv4 "$1" || [ $? = 2 ]'
@@ -49,7 +50,7 @@ def _problems(cluster: Cluster, machine: Machine, new: set[str]) -> Iterator[str
 
 def addresses(s: Settings, image: str, name: str) -> list[str]:
     """Resolve a name on the image's machine. Raise CitadelleError if no address is allowed."""
-    resolver = Confined(image, network="host", user=dns_names.RESOLVER_UID, dns=s.dns_servers)
+    resolver = Confined(image, network="host", user=RESOLVER_UID, dns=s.dns_servers)
     output = resolver.run("sh", "-c", LOOKUP, "lookup", f"{name}." if "." in name else name)
     answer = sorted({line.split()[0] for line in output.splitlines()})
     if good := [one for one in answer if dns_names.is_allowed(s, one)]:

@@ -16,6 +16,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import DATA
 
 PROGRAM = jobs.program_command("tools/top.py")
 # The superuser's reads are audited, which would add about thirty long lines at each refresh. They
@@ -97,7 +98,7 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
     topology, s = cluster.topology, cluster.settings
     server = topology.container(node)
     name = topology.container(f"{node}-top-{secrets.token_hex(4)}")
-    data = confined.Volume(f"{cluster.name}_data-{node}", "/var/lib/citadelle", read_only=True)
+    data = confined.Volume(f"{cluster.name}_data-{node}", DATA, read_only=True)
     beside = confined.Confined(
         compose.tools_image(cluster, topology.machine(node)),
         network=f"container:{server}",

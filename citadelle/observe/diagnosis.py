@@ -18,13 +18,15 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
-from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, SITE_LOST, Keys, Member
+from citadelle.clients.etcd import RESTORED, RESTORING, SITE_LOST, Keys, Member
 from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology
 from citadelle.observe import disks
+from citadelle.shared.data_paths import PGDATA
+from citadelle.shared.dumps import LOADER
+from citadelle.shared.etcd_keys import HEALTH, QUARANTINE
 
 # `up` writes this to /sync while it looks for the most advanced node, so that Patroni promotes
 # none.
@@ -83,7 +85,6 @@ DAMAGED = re.compile(
     r"|(recover|open) (v3 )?(backend|database|snapshot)|snapshot file|(open|read) WAL",
     re.IGNORECASE,
 )
-PGDATA = "/var/lib/citadelle/pgdata"
 
 QUERY_SECONDS, MAX_SHOWN = 6, 5
 # This finds transactions with over 64 writing subtransactions: a standby that starts gets no
@@ -107,13 +108,13 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield the problems recorded in etcd that need an operator."""
     if why := nobody_promoted(topology, keys):
         yield Problem(ProblemKind.NO_PRIMARY, why)
-    if keys.json(f"health/{keys.texts.get('leader')}").get("commits_blocked"):
+    if keys.json(f"{HEALTH}{keys.texts.get('leader')}").get("commits_blocked"):
         yield Problem(ProblemKind.COMMITS_BLOCKED, COMMITS_BLOCKED)
     yield from quarantined(topology, keys)
     yield from _unfit_standbys(topology, keys)
     yield from _stale_replicas(topology, keys)
     for node in topology.pg:
-        health = keys.json(f"health/{node}")
+        health = keys.json(HEALTH + node)
         if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
             text = f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
             yield Problem(ProblemKind.STALLED, text, node)
@@ -150,7 +151,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
 
 def refused_setting(topology: Topology, keys: Keys, node: str) -> str:
     """Say, in French, which line keeps a node from starting, and how to mend it; else nothing."""
-    health = keys.json(f"health/{node}")
+    health = keys.json(HEALTH + node)
     if not (line := int(health.get("refused_line", 0))):
         return ""
     cause = printable(health.get("repair_blocked", ""))
@@ -168,7 +169,7 @@ def disable_line(topology: Topology, node: str, line: int) -> str:
 def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield why a standby is kept from being synchronous (docker/monitor/eligibility.py)."""
     primary = keys.texts.get("leader")
-    verdict = keys.json(f"health/{primary}")
+    verdict = keys.json(f"{HEALTH}{primary}")
     has_standby = keys.json("sync").get("sync_standby")
     for node in topology.pg:
         if keys.json(f"members/{node}").get("replication_state") != PatroniState.STREAMING:
@@ -202,7 +203,7 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
 def _stale_replicas(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield the running replicas that are kept from serving reads (docker/monitor/stale.py)."""
     primary = keys.texts.get("leader")
-    stale = keys.json(f"health/{primary}").get("stale", ())
+    stale = keys.json(f"{HEALTH}{primary}").get("stale", ())
     for node in topology.pg:
         if node in stale and keys.json(f"members/{node}").get("state") == PatroniState.RUNNING:
             text = (
@@ -221,7 +222,7 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
             "qu'un réplica sera synchrone"
         )
     for node in topology.pg:
-        health = keys.json(f"health/{node}")
+        health = keys.json(HEALTH + node)
         if health.get("repair") and not health.get("repair_blocked"):
             yield f"{node} se répare seul : {health['repair']}"
         if blocker := health.get("replay_blocker"):

@@ -18,6 +18,7 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import GAUGES, node_of
+from citadelle.shared.etcd_keys import HEALTH
 
 CONTENTS = {"data": "données", "wal": "WAL", "logs": "journaux"}
 REMEDY = "agrandissez-le, ou faites-y de la place (docs/alertes.md#disquepresqueplein)"
@@ -83,7 +84,7 @@ def measured_warnings(cluster: Cluster, running: Collection[str]) -> list[str]:
 
 
 def _measures(keys: Keys, node: str) -> dict[str, Any]:
-    return dict(keys.json(f"health/{node}").get("disks", {}))
+    return dict(keys.json(HEALTH + node).get("disks", {}))
 
 
 def _contents(keys: Keys, node: str, state: str) -> str:

@@ -15,8 +15,8 @@ from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName
-from citadelle.model.topology.kept_logs import JOURNAL
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.log_paths import JOURNAL, POSTGRESQL_LOG
 
 Entry = dict[str, Any]
 SEARCH = jobs.program_command("log/journal.py")
@@ -48,7 +48,7 @@ def search(
 
 def postgresql_command(cluster: Cluster, node: str, start: datetime) -> list[str]:
     """Return the command line of a confined container that prints a PostgreSQL's log."""
-    volume = Volume(f"{cluster.name}_log-{node}", "/var/log/citadelle", read_only=True)
+    volume = Volume(f"{cluster.name}_log-{node}", POSTGRESQL_LOG, read_only=True)
     reader = Confined(
         cluster.topology.there(compose.image(cluster, "log"), node),
         user=UID[Role.LOG],

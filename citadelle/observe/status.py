@@ -29,6 +29,7 @@ from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
+from citadelle.shared.etcd_keys import HEALTH, SUCCESSION
 
 # `observe` waits for this many readings at once.
 READERS = 7
@@ -142,7 +143,7 @@ def observe(
         expiry=pki.expiry(cluster),
         packages=packages.result()[0],
         testing=packages.result()[1],
-        watched=keys.below("succession/"),
+        watched=keys.below(SUCCESSION),
         # During an etcd alarm no key is updated, so the causes read from the keys are stale.
         causes=[
             *_failures(seen),
@@ -159,7 +160,7 @@ def observe(
             node
             for node in cluster.pg
             if keys.damaged(node)
-            or keys.json(f"health/{node}").get("refused")
+            or keys.json(HEALTH + node).get("refused")
             or (saved and node in saved.damaged_nodes)
         ],
         unkept=vault.advice(cluster.home),

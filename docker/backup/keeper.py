@@ -28,14 +28,17 @@ from backup import jobs
 from backup.archives import collector
 from backup.archives.owed import SCHEDULE
 from backup.repository import clocks, integrity, retention, stanzas, take
-from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, State, created, state
+from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, created, state
 from backup.repository.state_files import open_untrusted, replace, stored
+
+from citadelle.shared import repository_layout
+from citadelle.shared.repository_records import State
 
 # The metrics exporter reads this file under an account that cannot read the backups.
 MEASURES = BACKUPS / "measures.prom"
 # drill.py writes its result here. The drill has run code from the applications' databases, so the
 # file is untrusted.
-DRILL_RESULT = Path("/var/lib/pgbackrest/drill/found.json")
+DRILL_RESULT = Path(repository_layout.DRILL_PATH, "found.json")
 DRILL_RESULT_LENGTH = 4096
 # These types of backup satisfy each scheduled type: a full one also counts as a differential one.
 SATISFIED_BY = {"full": ("full",), "diff": ("full", "diff"), "incr": ("full", "diff", "incr")}

@@ -5,14 +5,12 @@
  * config/pgbouncer/databases.ini.j2; nothing takes it out again.
  */
 #include "announce.h"
+#include "shared.h"				/* NEXT_CLIENT, from citadelle/shared/pooler.py */
 
 #include "access/parallel.h"
 #include "catalog/pg_class_d.h"
 #include "catalog/pg_proc_d.h"
 #include "executor/executor.h"
-
-/* In the connect_query and server_reset_query of a session pool; those of release 1.1 lack it. */
-#define NEXT_CLIENT "/* next client */"
 
 static bool asks_sessions, asks_transactions;	/* the settings, which RESET ALL turns off */
 static bool sessions, transactions;	/* the kind of pool that was joined */

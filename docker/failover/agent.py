@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from citadelle.shared.etcd_keys import SUCCESSION
 from failover.keys import Keys, LeasedKey, read
 from failover.others import (
     ANSWER_SECONDS,
@@ -50,7 +51,7 @@ class FailoverAgent:
         self.failure = ""
         self.last_message = ""
         # This key tells `invoke status` which primary is being watched.
-        self.status_key = LeasedKey(call, f"{prefix}succession/{name}")
+        self.status_key = LeasedKey(call, f"{prefix}{SUCCESSION}{name}")
 
     def turn(self) -> float:
         """Check the primary once; return the seconds until the next check."""

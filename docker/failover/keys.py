@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from citadelle.shared.etcd_keys import HEALTH
+
 # A leased key expires this long after its process stops renewing it.
 LEASE_SECONDS = 10
 
@@ -81,7 +83,7 @@ class Keys:
     @property
     def stalled(self) -> str:
         """The stall that the primary's own monitor reports; empty if it reports none."""
-        return str(self.json(f"health/{self.primary}").get("stalled", ""))
+        return str(self.json(f"{HEALTH}{self.primary}").get("stalled", ""))
 
     def priority(self, node: str) -> int:
         """Return a node's failover priority (0: never promoted)."""

@@ -13,6 +13,8 @@ from log import journal, removed
 from log.journal import Journal
 from log.spool import Spool
 
+from citadelle.shared.log_paths import REMOVED
+
 PRUNE_SECONDS = 600.0
 # The node's exporter serves this file (docker/watch/measure).
 METRICS, METRIC = "logins.prom", "citadelle_refused_logins_total"
@@ -61,7 +63,7 @@ class Intake:
             for directory in journal.directories(self.root):
                 with self._reported(f"{directory.name}/"):
                     self._prune(directory)
-            with self._reported(f"{journal.REMOVED}/"):
+            with self._reported(f"{REMOVED}/"):
                 self._expire_removed()
         if (counts := dict(self.denied)) != self.published:
             with self._reported(METRICS):

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from log import entries, log_files
 
-DIRECTORY = Path("/var/lib/journal")
-# This folder holds the logs of removed nodes (removed.py).
-REMOVED = "removed"
+from citadelle.shared import log_paths
+
+DIRECTORY = Path(log_paths.JOURNAL)
 # A container's share of the disk is cut into this many files, so that pruning one loses little.
 FILES = 8
 # A pruned file keeps this many lines for each address and outcome, and this many without a client.
@@ -76,7 +76,7 @@ def directories(root: Path) -> list[Path]:
 
 def removed_journals(root: Path) -> Iterator[Path]:
     """Yield the journals of removed nodes, and those that these had received in turn."""
-    for one in sorted((root / REMOVED).glob("journal-*")):
+    for one in sorted((root / log_paths.REMOVED).glob("journal-*")):
         yield one
         yield from removed_journals(one)
 

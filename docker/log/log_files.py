@@ -20,7 +20,9 @@ from typing import IO
 
 from backup.repository import clocks
 
-DIRECTORY = Path("/var/log/citadelle")
+from citadelle.shared import log_paths
+
+DIRECTORY = Path(log_paths.POSTGRESQL_LOG)
 # This marks pgAudit's lines. A client cannot forge it, since quotes inside a string are escaped.
 TRAIL = b'"file_name":"pgaudit.c"'
 # A statement may be a gigabyte long: a longer line is cut, and still JSON.

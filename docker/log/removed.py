@@ -12,10 +12,12 @@ from pathlib import Path
 
 from log import journal, log_files
 
+from citadelle.shared.log_paths import REMOVED
+
 
 def postgresql_directories(root: Path) -> list[Path]:
     """Return the directories of PostgreSQL's logs."""
-    folders = (one / journal.REMOVED for one in (root, *journal.removed_journals(root)))
+    folders = (one / REMOVED for one in (root, *journal.removed_journals(root)))
     return [directory for folder in folders for directory in sorted(folder.glob("log-*"))]
 
 

@@ -1,7 +1,8 @@
 """Search the log volumes of one machine for `invoke trace`, and describe what they hold.
 
-The command sends this text to a container that mounts each volume in a folder of ROOT. That image
-may be of an earlier release, so only `names` and `next_line` are imported from it.
+The command sends this text, with the values of its shared constants, to a container that mounts
+each volume in a folder of SEARCHED. That image may be of an earlier release, so only `names` and
+`next_line` are imported from it.
 
 The input is a JSON object: ``since`` and ``until`` (seconds since the epoch), ``postgresql`` and
 ``journal`` (the filters), and ``always``. A filter is a list of groups of words, and keeps the
@@ -29,9 +30,8 @@ from typing import IO, Any
 
 from log.log_files import names, next_line
 
-ROOT = Path("/logs")
-# The monitor writes these (docker/monitor/trail_record.py).
-RECORD, CHECKED = ".traced", "checked"
+from citadelle.shared.log_paths import REMOVED, SEARCHED, TRAIL_CHECKED, TRAIL_RECORD
+
 # This matches the volume of a PostgreSQL, and its copy in a journal (removed.py).
 POSTGRESQL = re.compile(r"log-([^-]+)(-\w+)?")
 FILE = re.compile(r"(\d{4}-\d\d-\d\dT\d{6})\.(?:(trail)\.|once\.)*(json|lost|trimmed)")
@@ -107,7 +107,7 @@ class Log:
             "files": [chosen.get(file["name"], file) for file in self.files],
             "is_full": shutil.disk_usage(self.directory).free < FULL_BYTES,
             "now": time.time(),
-            **self._record(self.directory / RECORD),
+            **self._record(self.directory / TRAIL_RECORD),
         }
 
     def _record(self, folder: Path) -> dict[str, Any]:
@@ -117,7 +117,7 @@ class Log:
         checked = 0
         # This is read first, so that the changes up to that time are all in the files.
         with suppress(OSError, ValueError):
-            checked = json.loads((folder / CHECKED).read_bytes())["time"]
+            checked = json.loads((folder / TRAIL_CHECKED).read_bytes())["time"]
         found = names(folder)
         opened = [_seconds(name.removesuffix(".json")) for name in found]
         # A file's name is rounded down, and its first line may come just after ``since``.
@@ -252,7 +252,7 @@ def _directories(root: Path) -> Iterator[Path]:
     for path in sorted(root.iterdir()):
         if POSTGRESQL.fullmatch(path.name):
             yield path
-        elif path.name.startswith("journal-") or path.name == "removed":
+        elif path.name.startswith("journal-") or path.name == REMOVED:
             yield from _directories(path)
         elif re.fullmatch(r"[a-z]+\d+(-\w+)?", path.name) and path.is_dir():
             yield path
@@ -274,4 +274,4 @@ def search(root: Path, request: dict[str, Any]) -> Iterator[bytes]:
 
 if __name__ == "__main__":
     with open(sys.stdout.fileno(), "wb", buffering=1 << 20) as output:  # noqa: PTH123  # a descriptor
-        output.writelines(search(ROOT, json.load(sys.stdin)))
+        output.writelines(search(Path(SEARCHED), json.load(sys.stdin)))

@@ -16,7 +16,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-DIRECTORY = Path("/var/spool/citadelle")
+from citadelle.shared import log_paths
+
+DIRECTORY = Path(log_paths.SPOOL)
 POSITION = "user.citadelle.read"
 BATCH_BYTES = 1 << 18
 # What was read this long ago is on disk by now: freeing it makes the writer wait for no flush.

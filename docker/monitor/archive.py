@@ -13,13 +13,14 @@ from typing import Any, NamedTuple
 
 from backup.repository import wal_index
 from backup.repository.timelines import Branch, lsn
-from backup.repository.wal_index import SEGMENT_BYTES
 from failover.keys import Keys, encoded
 
+from citadelle.shared import data_paths
+from citadelle.shared.wal import SEGMENT_BYTES
 from monitor import repository
 from monitor.node import PGDATA, Node
 
-KEPT = Path("/var/lib/citadelle/unarchived")
+KEPT = Path(data_paths.UNARCHIVED)
 # A kept file is named after its segment, followed by the LSN at which its timeline began.
 NAME = re.compile(r"[0-9A-F]{24}-([0-9A-F]+_[0-9A-F]+)?")
 PERIOD_SECONDS, STANDBY_SECONDS = 2.0, 10.0

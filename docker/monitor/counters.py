@@ -11,6 +11,7 @@ from contextlib import suppress
 
 import psycopg
 
+from citadelle.shared.dumps import TEMPORARY_PATTERN
 from monitor.node import Node
 
 PERIOD_SECONDS = 10.0
@@ -24,10 +25,10 @@ SELECT greatest(stats_reset, (pg_stat_file(format('pg_wal/%s.history',
 FROM pg_stat_bgwriter WHERE NOT pg_is_in_recovery()
 """
 # A session would keep a load or a restore from renaming its temporary database.
-DATABASES = """
+DATABASES = f"""
 SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate
-  AND datconnlimit NOT IN (0, -2) AND datname !~ '^citadelle_(load|restore)' ORDER BY oid
-"""
+  AND datconnlimit NOT IN (0, -2) AND datname !~ '{TEMPORARY_PATTERN}' ORDER BY oid
+"""  # noqa: S608  # a constant
 # A new, empty table is left alone: the planner would trust that it stays empty.
 TABLES = """
 SELECT oid FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid >= 16384

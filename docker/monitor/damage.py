@@ -6,6 +6,7 @@ import time
 
 from failover.keys import Keys
 
+from citadelle.shared.etcd_keys import HEALTH
 from monitor import repository
 from monitor.node import Node
 
@@ -24,7 +25,7 @@ class Damage:
 
     def nodes(self, keys: Keys) -> set[str]:
         """Return the nodes that are known to have a damaged page."""
-        reports = keys.below("health/")
+        reports = keys.below(HEALTH)
         seen_by_queries = {name for name, row in reports.items() if row.get("checksum_failures")}
         return seen_by_queries | self._seen_by_backups
 

@@ -10,6 +10,8 @@ from typing import Any
 
 from failover.keys import Keys, LeasedKey, read
 
+from citadelle.shared import markers
+from citadelle.shared.etcd_keys import HEALTH
 from monitor.damage import Damage
 from monitor.probe import PERIOD_SECONDS as PROBE_SECONDS
 from monitor.probe import Probe
@@ -21,7 +23,7 @@ PERIOD_SECONDS = 1.0
 # The timeout is multiplied by this during a stop or restart, whose checkpoint may be long.
 STOPPING_FACTOR = 30
 # Served by docker/overrides/api.py.
-METRICS = Path("/run/patroni/metrics")
+METRICS = Path(markers.METRICS)
 
 
 class Health:
@@ -36,7 +38,7 @@ class Health:
         self._full_seconds = 0.0
         self._candidates: list[str] = []
         self.keys = Keys(self.node.prefix, [])
-        self._key = LeasedKey(call, f"{self.node.prefix}health/{self.node.name}")
+        self._key = LeasedKey(call, f"{self.node.prefix}{HEALTH}{self.node.name}")
         self._passes, self._failing_seconds, self._stall = 0, 0.0, ""
         self._published: dict[str, Any] = {}
 
@@ -103,7 +105,7 @@ class Health:
         """Report a stall once a primary's data disk stays full while its standbys have room."""
         keys, previous = self.keys, self._candidates
         self._candidates = [node for node in keys.sync_standbys if keys.priority(node)]
-        room = [keys.json(f"health/{n}").get("disks", {}).get("room") for n in self._candidates]
+        room = [keys.json(f"{HEALTH}{n}").get("disks", {}).get("room") for n in self._candidates]
         is_full = keys.primary == self.node.name and "data" in self.space.full
         # The delay starts again with each candidate, so that a near one can replace a remote one.
         if is_full and keys.timeout and room and all(room) and self._candidates == previous:
@@ -118,7 +120,7 @@ class Health:
         """Return the metrics. Every node reports stalls, as a stalled one may not be scraped."""
         stalled = (
             f'citadelle_primary_stalled{{node="{node}"}} {int(bool(row.get("stalled")))}\n'
-            for node, row in self.keys.below("health/").items()
+            for node, row in self.keys.below(HEALTH).items()
             if node in self.node.settings["etcd3"]["members"]
         )
         promoted = int(self.keys.json("promotion").get("time", 0))

@@ -19,6 +19,7 @@ import psycopg
 from backup.repository.timelines import HISTORY, MOST_SKIPPED, Record, records
 from failover.keys import Keys, encoded, read
 
+from citadelle.shared.etcd_keys import TIMELINES
 from monitor import repository
 from monitor.node import PGDATA, Node
 
@@ -43,7 +44,7 @@ class History:
         if keys.primary != self.node.name:
             self._seen = None
             # A primary of an earlier release notes nothing.
-            if self.node.archives and not keys.below("timelines/"):
+            if self.node.archives and not keys.below(TIMELINES):
                 names = filter(HISTORY.fullmatch, repository.archived().names())
                 self._record_in_etcd(keys, max((int(name[:8], 16) for name in names), default=1))
             return PERIOD_SECONDS
@@ -63,7 +64,7 @@ class History:
 
     def _record_in_etcd(self, keys: Keys, timeline: int) -> int:
         """Raise the highest number that etcd knows of, and return it."""
-        name = f"timelines/{keys.text('initialize')}"
+        name = f"{TIMELINES}{keys.text('initialize')}"
         noted = int(keys.json(name).get("timeline", 0))
         if timeline > noted:
             put = {"key": keys.key(name), "value": encoded(json.dumps({"timeline": timeline}))}

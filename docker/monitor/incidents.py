@@ -13,6 +13,8 @@ from typing import Any
 from failover.keys import Keys, encoded
 from log import log_files
 
+from citadelle.shared.etcd_keys import HEALTH
+
 PERIOD_SECONDS = 1.0
 # PostgreSQL starts beside the monitor, so the end of what it has already logged is read too.
 REREAD_BYTES = 1 << 18
@@ -82,7 +84,7 @@ class Incidents:
             if ROUTINE not in line or any(mark in line for mark in SUPERVISORS):
                 self._read(line)
         # This names the step of the probe that does not end, such as a write of the WAL.
-        step = keys.json(f"health/{self.name}").get("stalled")
+        step = keys.json(HEALTH + self.name).get("stalled")
         error = probe_error or self._recent_fault(time.time())
         if not step:
             self._stall = None

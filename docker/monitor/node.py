@@ -6,7 +6,6 @@ import base64
 import http.client
 import json
 import os
-import re
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -18,8 +17,11 @@ from failover.others import tls
 from psycopg.conninfo import make_conninfo
 from psycopg.rows import DictRow, dict_row
 
+from citadelle.shared import data_paths
+from citadelle.shared.wal import TRIAL_COPY, WAL_GONE
+
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
-PGDATA = Path("/var/lib/citadelle/pgdata")
+PGDATA = Path(data_paths.PGDATA)
 Connection = psycopg.Connection[DictRow]
 # By this name docker/extension/probe.c leaves the login out of the log.
 NAME = "citadelle-monitor"
@@ -28,9 +30,6 @@ OPTIONS = (
     " -c log_disconnections=off -c pgaudit.log=ddl,role"
 )
 ANSWER_SECONDS = 10
-# Without -Xfetch the trial would wait for the repository. WAL recycled meanwhile is not a failure.
-TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
-WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 READ_FILES = r"""
 WITH RECURSIVE files (path, folder) AS (
     SELECT '.', true
@@ -110,7 +109,7 @@ class Node:
         account |= {"user": account.pop("username"), "host": primary, "port": self._port}
         environment = os.environ | {"PGPASSWORD": account.pop("password")}
         conninfo = make_conninfo(connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account)
-        argv = [*TRIAL, f"--dbname={conninfo}"]
+        argv = [*TRIAL_COPY, f"--dbname={conninfo}"]
         done = subprocess.run(
             argv, env=environment, capture_output=True, text=True, errors="replace", check=False
         )

@@ -7,17 +7,19 @@ from pathlib import Path
 from failover.keys import Keys
 from failover.others import touched_within
 
+from citadelle.shared import markers
+from citadelle.shared.etcd_keys import HEALTH
 from monitor.node import wake_patroni
 
 PERIOD_SECONDS = 0.25
 NOSYNC_VERDICTS = ("behind", "excluded", "replaced")
 # Read by docker/overrides/promotion.py.
-NOSYNC = Path("/run/patroni/nosync")
-NOFAILOVER = Path("/run/patroni/nofailover")
+NOSYNC = Path(markers.NOSYNC)
+NOFAILOVER = Path(markers.NOFAILOVER)
 # The repair keeps this file until the replica is sound again (replica.py).
 RESIGNED = Path("/run/patroni/resigned")
 # `invoke prove.wan` touches this file again and again, so that it expires if that command dies.
-TRIAL, TRIAL_SECONDS = Path("/run/patroni/remote-trial"), 30
+TRIAL, TRIAL_SECONDS = Path(markers.REMOTE_TRIAL), 30
 
 
 class Nosync:
@@ -29,7 +31,7 @@ class Nosync:
 
     def turn(self, keys: Keys) -> float:
         """Run one check; return the seconds until the next one."""
-        verdict = keys.json(f"health/{keys.primary}")
+        verdict = keys.json(f"{HEALTH}{keys.primary}")
         # Without a verdict the file is left to expire: it matters most once the primary is lost.
         if self.name in verdict.get("nofailover", ()):
             NOFAILOVER.touch()

@@ -10,10 +10,10 @@ import time
 from contextlib import suppress
 
 import psycopg
-from backup.repository.wal_index import SEGMENT_BYTES
 from failover.keys import Keys
 from psycopg.rows import DictRow
 
+from citadelle.shared.wal import SEGMENT_BYTES
 from monitor.node import Connection, Node
 from monitor.standbys import Standbys
 

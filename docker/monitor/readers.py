@@ -17,6 +17,7 @@ import psycopg
 from failover.others import WAL_RECEIVED, touched_within
 from psycopg.rows import DictRow
 
+from citadelle.shared import markers
 from monitor import eligibility, standbys
 from monitor.locks import Locks
 from monitor.node import NAME, PGDATA, Connection, Node
@@ -29,7 +30,7 @@ PROMOTION_SECONDS = 4.0
 # A query may hold back at most this much replay on the synchronous standby.
 BACKLOG_BYTES = 256 * 2**20
 # `invoke switchover` touches this file.
-SWITCHOVER, SWITCHOVER_SECONDS = Path("/run/patroni/switchover"), 15
+SWITCHOVER, SWITCHOVER_SECONDS = Path(markers.SWITCHOVER), 15
 # These queries read no catalog, since replay may hold a lock on any of them.
 REPLAY = """
 SELECT s.pid, s.wait_event_type = 'Lock' AS locked, pg_is_wal_replay_paused() AS paused,

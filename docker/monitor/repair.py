@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from failover.keys import Keys, encoded, read
 
+from citadelle.shared.etcd_keys import COPY_TIMES, HEALTH
+
 if TYPE_CHECKING:
     from monitor.replica import Replica
 
@@ -126,7 +128,7 @@ class Repair:
 
     def _copy(self, keys: Keys, step: str) -> str:
         """Start to replace the replica's data, or return why that cannot be done."""
-        copy_times = keys.json(f"copies/{self.name}").get("times", [])
+        copy_times = keys.json(COPY_TIMES + self.name).get("times", [])
         copy_times = [moment for moment in copy_times if moment > time.time() - DAY_SECONDS]
         if len(copy_times) >= COPIES_A_DAY:
             return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
@@ -148,7 +150,7 @@ class Repair:
         if self.name in keys.sync_standbys:
             self.replica.resign()
             return "il est encore le réplica synchrone"
-        if keys.json(f"health/{keys.primary}").get("checksum_failures"):
+        if keys.json(f"{HEALTH}{keys.primary}").get("checksum_failures"):
             return f"{keys.primary} a des pages abîmées, peut-être intactes ici"
         if _copying(keys):
             return ANOTHER
@@ -164,7 +166,7 @@ class Repair:
         lease = self.call("/lease/grant", {"TTL": CLAIM_SECONDS})["ID"]
         lock = {"key": keys.key("copying"), "value": encoded(self.name), "lease": lease}
         count = {
-            "key": keys.key(f"copies/{self.name}"),
+            "key": keys.key(COPY_TIMES + self.name),
             "value": encoded(json.dumps({"times": times})),
         }
         body = {
@@ -177,6 +179,6 @@ class Repair:
 def _copying(keys: Keys) -> bool:
     """Tell whether a node is being copied; one that waits between two failures is not."""
     return any(
-        row.get("state") == COPYING and not keys.json(f"health/{node}").get("repair_blocked")
+        row.get("state") == COPYING and not keys.json(HEALTH + node).get("repair_blocked")
         for node, row in keys.below("members/").items()
     )

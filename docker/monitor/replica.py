@@ -16,6 +16,7 @@ from backup.repository.timelines import Branch, forks, lsn
 from failover.others import touched_within
 from psycopg.rows import DictRow
 
+from citadelle.shared import data_paths, markers
 from monitor import repository, settings
 from monitor.node import PGDATA, Node, control_data
 from monitor.nosync import RESIGNED
@@ -23,12 +24,12 @@ from monitor.probe import Probe
 from monitor.readers import Readers
 
 # Read by the scripts `fetch-wal` and `delta-restore`.
-FETCH = Path("/run/patroni/fetch-wal")
-DELTA = Path("/run/patroni/delta")
-COPIES = Path("/run/patroni/copies")
-FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
+FETCH = Path(markers.FETCH)
+DELTA = Path(markers.DELTA)
+COPIES = Path(markers.COPY_ATTEMPTS)
+FETCH_FAILED, FAILED_SECONDS = Path(markers.FETCH_FAILED), 60
 # Mounted when machines.yml gives the WAL a disk.
-WAL_DISK = Path("/var/lib/wal")
+WAL_DISK = Path(data_paths.WAL_DISK)
 # After this many copies, `delta-restore` waits before each new one.
 MOST_COPIES = 3
 # The repair waits for an unreachable repository as long as a copy would take at this speed.

@@ -12,6 +12,7 @@ from backup.repository.contents import PAGES
 from backup.repository.stanzas import ROOT
 from backup.repository.timelines import Branch, forks, lsn
 
+from citadelle.shared.repository_layout import PGBACKREST
 from monitor.node import PGDATA
 
 # pgBackRest exits with these for invalid WAL, another cluster's WAL, or a conflicting duplicate.
@@ -27,7 +28,7 @@ class RefusedError(OSError):
 
 
 def _run(*words: str) -> str:
-    argv = ["pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", "--stanza=main", *words]
+    argv = [*PGBACKREST, *words]
     deadline = time.monotonic() + LOCKED_SECONDS
     while True:
         done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)

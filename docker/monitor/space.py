@@ -6,10 +6,11 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+from citadelle.shared import log_paths
 from monitor.node import PGDATA
 
 PERIOD_SECONDS = 1.0
-FOLDERS = {"data": PGDATA.parent, "wal": PGDATA / "pg_wal", "logs": Path("/var/log/citadelle")}
+FOLDERS = {"data": PGDATA.parent, "wal": PGDATA / "pg_wal", "logs": Path(log_paths.POSTGRESQL_LOG)}
 # PostgreSQL extends a table by up to 512 KiB at once, so writes fail before the last byte is used.
 FULL_BYTES = 2**20
 # This is the threshold of the alert DisquePresquePlein.

@@ -13,6 +13,8 @@ from typing import Any
 
 from failover.keys import Keys, read
 
+from citadelle.shared import markers
+from citadelle.shared.etcd_keys import HEALTH
 from monitor import eligibility
 
 PERIOD_SECONDS = 1.0
@@ -20,9 +22,9 @@ PERIOD_SECONDS = 1.0
 # reader must be gone within 30 s.
 STALE_CHECKS = round(15 / eligibility.PERIOD_SECONDS)
 # Read by docker/overrides/api.py, for which it expires unless it is touched again.
-STALE = Path("/run/patroni/stale")
+STALE = Path(markers.STALE)
 # docker/overrides/own_writes.py adds a byte to this file before each of Patroni's transactions.
-PATRONI_COUNT = Path("/run/patroni/transactions")
+PATRONI_COUNT = Path(markers.TRANSACTIONS)
 
 
 class Streams:
@@ -75,4 +77,4 @@ def turn(name: str, call: Callable[..., Any], keys: Keys) -> float:
 
 
 def _is_named(name: str, keys: Keys) -> bool:
-    return name in keys.json(f"health/{keys.primary}").get("stale", ())
+    return name in keys.json(f"{HEALTH}{keys.primary}").get("stale", ())

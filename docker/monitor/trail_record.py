@@ -21,16 +21,17 @@ import psycopg
 from backup.repository import state_files
 from log import log_files
 
+from citadelle.shared import log_paths
+from citadelle.shared.dumps import TEMPORARY_PATTERN
+from citadelle.shared.log_paths import TRAIL_CHECKED, TRAIL_RECORD
 from monitor.node import Connection
 from monitor.space import FULL_BYTES, LOGS_FILLED
 
-# A shell's `*` does not match this folder.
-FOLDER, CHECKED = ".traced", "checked"
 # The pause is a hundred times as long as the check, within these limits.
 SHORTEST_PAUSE, LONGEST_PAUSE, PAUSE_FACTOR = 10.0, 120.0, 100
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 # This is on the engine's disk, like the logs of the machine's other containers.
-SPOOL = Path("/var/spool/citadelle")
+SPOOL = Path(log_paths.SPOOL)
 TIMEOUTS = "SET lock_timeout = '1s'; SET statement_timeout = '30s'; SET jit = off"
 
 # A system identifier begins with the time of initdb. The command line has the value of pgaudit.log
@@ -42,7 +43,7 @@ FROM pg_control_system()
 """
 CLASSES = re.compile(r'"pgaudit\.log=([^"]*)"')
 # A session would keep a load or a restore from renaming its temporary database.
-DATABASES = """
+DATABASES = f"""
 SELECT datname, datallowconn,
   EXISTS (SELECT FROM pg_shdepend WHERE dbid = d.oid
     AND refobjid = to_regrole('citadelle_audit')) AS has_grants,
@@ -50,8 +51,8 @@ SELECT datname, datallowconn,
     WHERE setdatabase IN (0, d.oid) AND setting LIKE 'pgaudit.%'
     AND setting <> 'pgaudit.log=all') AS is_overridden
 FROM pg_database AS d
-WHERE datconnlimit <> -2 AND datname !~ '^(template[01]$|citadelle_(load|restore))'
-"""
+WHERE datconnlimit <> -2 AND datname !~ '^template[01]$|{TEMPORARY_PATTERN}'
+"""  # noqa: S608  # a constant
 # A row of pg_shdepend lasts as long as the role has a privilege on the table, so its xmin shows
 # that the privilege was not revoked between two checks. pgAudit ignores the reads of a SECURITY
 # DEFINER function, unless the caller is a member of its owner. Names keep the log's bytes.
@@ -97,7 +98,7 @@ class TrailRecord:
     ) -> None:
         self._connect = connect
         self._directory = directory
-        self._folder = directory / FOLDER
+        self._folder = directory / TRAIL_RECORD
         self._facts: set[Fact] = set()
         # This file holds those facts. There is none at first, or after a failed write.
         self._file: Path | None = None
@@ -128,7 +129,7 @@ class TrailRecord:
     def _load(self) -> None:
         """Go on with the last file, unless a power cut has damaged it."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        self._checked = state_files.stored(self._folder / CHECKED).get("time", 0)
+        self._checked = state_files.stored(self._folder / TRAIL_CHECKED).get("time", 0)
         names = log_files.names(self._folder)
         if not names:
             return
@@ -190,7 +191,7 @@ class TrailRecord:
                 stream.flush()
                 os.fsync(stream.fileno())
         self._file, self._facts = file, facts
-        state_files.replace(self._folder / CHECKED, json.dumps({"time": now}))
+        state_files.replace(self._folder / TRAIL_CHECKED, json.dumps({"time": now}))
         self._checked = now
 
     def _begin_file(self, name: str, facts: set[Fact], now: float) -> Path:

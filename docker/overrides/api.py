@@ -18,11 +18,12 @@ from patroni.api import RestApiHandler
 from patroni.dcs import AbstractDCS
 from patroni.postgresql import Postgresql
 
+from citadelle.shared import markers
 from overrides import override, require, returning
 
-METRICS = Path("/run/patroni/metrics")
+METRICS = Path(markers.METRICS)
 # Touched every second by docker/monitor/stale.py. Its lifetime outlasts an election in etcd.
-STALE, STALE_SECONDS = Path("/run/patroni/stale"), 10
+STALE, STALE_SECONDS = Path(markers.STALE), 10
 _checking = ContextVar("checking", default=False)
 _replica_checks = returning.Checks()
 

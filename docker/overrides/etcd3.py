@@ -20,6 +20,7 @@ import yaml
 from patroni.dcs.etcd3 import AuthFailed, AuthNotEnabled, Etcd3, Etcd3Error, PatroniEtcd3Client
 from patroni.utils import Retry
 
+from citadelle.shared.etcd_keys import QUARANTINE
 from overrides import filters, method, override, require
 
 logger = logging.getLogger(__name__)
@@ -85,7 +86,7 @@ def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
 
 
 def _from_filtered_nodes(dcs: Etcd3, nodes: dict[str, dict[str, Any]]) -> object:
-    if dcs._shared and f"quarantine/{dcs._name}" in nodes:
+    if dcs._shared and QUARANTINE + dcs._name in nodes:
         # Exit before PostgreSQL starts: pg_rewind would erase what a forced promotion gave up.
         sys.exit(f"{dcs._name} est en quarantaine : voir « invoke status ».")
     dcs.timeline_taken = filters.taken(nodes)

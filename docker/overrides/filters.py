@@ -6,6 +6,8 @@ import json
 import re
 from typing import Any
 
+from citadelle.shared.etcd_keys import TIMELINES
+
 WORD = re.compile(r"\w*")
 # What Patroni writes of a member (Ha.touch_member, 4.1.6), without its two addresses.
 STATE = frozenset(
@@ -49,7 +51,7 @@ def taken(nodes: dict[str, dict[str, Any]]) -> int:
     system_id = nodes.get("initialize", {}).get("value")
     timelines: list[int] = []
     for key, node in nodes.items():
-        if key == f"timelines/{system_id}" or key.startswith("members/"):
+        if key == f"{TIMELINES}{system_id}" or key.startswith("members/"):
             value = parsed(node["value"])
             if isinstance(value, dict) and isinstance(value.get("timeline"), int):
                 timelines.append(value["timeline"])

@@ -12,10 +12,11 @@ from pathlib import Path
 from patroni.postgresql import Postgresql
 from patroni.postgresql.sync import SyncHandler
 
+from citadelle.shared import markers
 from overrides import method, override
 
 # This file gets one byte for each transaction.
-COUNT = Path("/run/patroni/transactions")
+COUNT = Path(markers.TRANSACTIONS)
 
 
 def _counted_query(server: Postgresql, sql: str, *args: object, **kwargs: object) -> object:

@@ -14,17 +14,16 @@ from failover.others import touched_within
 from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 
+from citadelle.shared import markers
 from overrides import override, require
 
 # Touched by docker/monitor/nosync.py.
-NOSYNC = Path("/run/patroni/nosync")
+NOSYNC = Path(markers.NOSYNC)
 # Touched by it too, while a sound standby should be promoted instead of this one. It expires, so
 # that this one is promoted after all if the other has not taken the lock.
-NOFAILOVER, NOFAILOVER_SECONDS = Path("/run/patroni/nofailover"), 20
-# Touched by `invoke machines.drain`: a remote standby may be synchronous, after any other.
-SYNC = Path("/run/patroni/sync")
-# Touched by `invoke failover` and `dr.promote`: replay has ended, and no session will ever open.
-CLOSED = Path("/run/patroni/promote-closed")
+NOFAILOVER, NOFAILOVER_SECONDS = Path(markers.NOFAILOVER), 20
+SYNC = Path(markers.SYNC)
+CLOSED = Path(markers.PROMOTE_CLOSED)
 
 
 def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:

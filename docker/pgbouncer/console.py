@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from citadelle.shared.pooler import SOCKET_DIRECTORY
+
 CONFIGURATION = Path("/etc/citadelle/pools.ini")
 # Sessions are reopened regularly, since a graceful shutdown also waits for them to end.
 SESSION_SECONDS, GAP_SECONDS = 60, 0.5
@@ -101,7 +103,7 @@ class Console:
 def connect(port: str, *login: str) -> Iterator[Console]:
     """Open the console, or else a database with this name, user and password."""
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.connect(f"/run/pgbouncer/.s.PGSQL.{port}")
+        connection.connect(f"{SOCKET_DIRECTORY}/.s.PGSQL.{port}")
         yield Console(connection, *login)
 
 

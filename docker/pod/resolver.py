@@ -18,11 +18,10 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Any
 
+from citadelle.shared.name_resolution import ENGINE_RESOLVER, MARK, RESOLVER_UID
+
 TABLE = "inet citadelle_noms"
-ALLOW = "meta mark set 53 accept"
-RESOLVER_UID = 65533
-# Docker's embedded resolver forwards queries as root, from the container's network namespace.
-ENGINE_RESOLVER = "127.0.0.11"
+ALLOW = f"meta mark set {MARK} accept"
 ASK_SECONDS = 10
 # How long open connections may still use an address that the DNS no longer gives: some servers
 # answer with a few of their addresses at a time.

@@ -23,12 +23,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-DATA = Path("/var/lib/citadelle")
-WAL = Path("/var/lib/wal")
+from citadelle.shared.data_paths import DATA, FORMER_WAL, WAL_DISK
+
 BLOCK = 1 << 20
 PROGRESS_SECONDS = 1
-# These siblings of pg_wal are the unfinished copy, the finished replacement and the former folder.
-COPY, NEXT, FORMER = "pg_wal.copie", "pg_wal.suivant", "pg_wal.ancien"
+# These siblings of pg_wal are the unfinished copy and the finished replacement.
+COPY, NEXT = "pg_wal.copie", "pg_wal.suivant"
 Advance = Callable[[int], None]
 
 
@@ -192,13 +192,13 @@ def _finish_replacement(directory: Path) -> None:
         (directory / NEXT).rename(directory / "pg_wal")
         _flush(directory)
     if os.path.lexists(directory / "pg_wal"):
-        for name in (NEXT, COPY, FORMER):
+        for name in (NEXT, COPY, FORMER_WAL):
             remove(directory / name)
 
 
 def _replace(directory: Path) -> None:
     _flush(directory)
-    (directory / "pg_wal").rename(directory / FORMER)
+    (directory / "pg_wal").rename(directory / FORMER_WAL)
     (directory / NEXT).rename(directory / "pg_wal")
     _flush(directory)
 
@@ -224,7 +224,7 @@ def _runs(directory: Path) -> bool:
 
 
 def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
-    """Move a stopped PostgreSQL's WAL to the WAL disk; the old folder stays as FORMER."""
+    """Move a stopped PostgreSQL's WAL to the WAL disk; the old folder stays as FORMER_WAL."""
     directory = data / "pgdata"
     _finish_replacement(directory)
     _forget_orphans(data, wal)
@@ -241,12 +241,12 @@ def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
         _replace(directory)
 
 
-def place_wal(data: Path = DATA, wal: Path = WAL) -> None:
+def place_wal(data: Path, wal: Path) -> None:
     """Move the WAL before PostgreSQL starts, once `invoke up` has made the disk writable."""
     with _locked(wal):
         if os.access(wal, os.W_OK) and not _runs(data / "pgdata"):
             link_wal(data, wal, _quiet_copy)
-            remove(data / "pgdata" / FORMER)
+            remove(data / "pgdata" / FORMER_WAL)
 
 
 def unlink_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
@@ -260,7 +260,7 @@ def unlink_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> Non
             copy(link.readlink(), directory / COPY)
             (directory / COPY).rename(directory / NEXT)
             _replace(directory)
-            remove(directory / FORMER)
+            remove(directory / FORMER_WAL)
 
 
 def listing(top: Path) -> dict[str, list[object]]:
@@ -325,6 +325,6 @@ if __name__ == "__main__":
         main(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3]))
     else:
         try:
-            place_wal()
+            place_wal(Path(DATA), Path(WAL_DISK))
         except OSError as failure:
             sys.exit(f"Le WAL n'a pas pu être mis sur son disque : {failure}")

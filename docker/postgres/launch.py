@@ -17,11 +17,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from citadelle.shared.data_paths import WAL_DISK
+from citadelle.shared.ldap import LDAP_CONFIGURATION, RELAY_DOMAIN
+
 PROGRAM = f"{sys.argv[0]}.distrib"
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 GOVERNOR = "/usr/local/lib/citadelle/postgres/governor.py"
-# Mounted when machines.yml gives the WAL a disk; and what puts it there.
-WAL, DISKS = Path("/var/lib/wal"), "/usr/local/lib/citadelle/postgres/disks.py"
+# This program moves the WAL to its disk.
+DISKS = "/usr/local/lib/citadelle/postgres/disks.py"
 # What must stay the first argument (PostgreSQL, main.c): a mode, or a question.
 MODE = re.compile(r"--[a-z-]+|-V|-\?")
 # Answered without a server.
@@ -33,11 +36,10 @@ INITDB = frozenset({"--boot", "--check", "-O"})
 # `invoke up` reads back what each node has loaded.
 REQUIRED = frozenset({"pg_stat_statements", "pgaudit", "announce"})
 # These serve LDAP, if it is ever configured: libldap's settings, read at each login, and a search
-# domain under which the engine resolves the server's name to the relay
-# (citadelle/model/network/ldap_auth.py).
+# domain under which the engine resolves the server's name to the relay.
 DIRECTORY = {
-    "LDAPCONF": "/etc/citadelle/ldap.conf",
-    "LOCALDOMAIN": "relay.invalid",
+    "LDAPCONF": f"/etc/citadelle/{LDAP_CONFIGURATION}",
+    "LOCALDOMAIN": RELAY_DOMAIN,
     "RES_OPTIONS": "ndots:15",
 }
 
@@ -106,9 +108,9 @@ def main(arguments: list[str]) -> None:
         os.environ.update(DIRECTORY)
         if "-C" not in arguments:
             remove_garbled_lock(Path(postgresql["data_dir"], "postmaster.pid"))
-        if "-C" not in arguments and WAL.exists():
+        if "-C" not in arguments and Path(WAL_DISK).exists():
             # If it fails, the WAL stays whole among the data, and the audit says so (CT-23).
-            subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)
+            subprocess.run(("/usr/bin/python3", "-I", DISKS), check=False)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
             # Only transaction pools need it (docker/extension/preload, TRANSACTION_POOLING).

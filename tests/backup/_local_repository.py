@@ -4,14 +4,13 @@ import json
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from citadelle.backup.restore_source import REPOSITORY_PATH
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Tmpfs, Volume
 from citadelle.databases.dump.source import Source
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
-from citadelle.recovery.restore.copies import STATE_FOLDER
+from citadelle.shared.data_paths import PGDATA, REPLAY_FOLDER
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 from tests import standalone
 
 HOME, COPY_PORT, SECONDS = "/var/lib/postgresql", 5433, 1800
@@ -92,7 +91,7 @@ class LocalRepository:
 
     def erase_copy(self):
         """Erase the restored data, and the record of their progress."""
-        self.shell(f"find {PGDATA} {STATE_FOLDER} -mindepth 1 -delete")
+        self.shell(f"find {PGDATA} {REPLAY_FOLDER} -mindepth 1 -delete")
 
     @contextmanager
     def restored(self, plan):
@@ -118,7 +117,7 @@ def started(image, free="2g", more_mounts=()):
         Volume("", HOME),
         Tmpfs("/etc/citadelle", owner),
         Tmpfs(REPOSITORY_PATH, owner),
-        Tmpfs(STATE_FOLDER, owner, f"size={free}"),
+        Tmpfs(REPLAY_FOLDER, owner, f"size={free}"),
         *more_mounts,
     ]
     with standalone.postgresql(image, START, mounts) as container:

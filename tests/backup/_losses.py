@@ -6,9 +6,9 @@ import time
 from dataclasses import dataclass, field
 
 from citadelle.backup import repository
-from citadelle.backup.restore_source import REPOSITORY_PATH
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 from tests.backup._local_repository import HOME, PAUSE, PRIMARY, LocalRepository
 
 COPY, SNAPSHOT = f"{HOME}/copy", f"{HOME}/snapshot"

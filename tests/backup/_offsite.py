@@ -19,6 +19,7 @@ from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs
 from citadelle.clients.oneoff.jobs import PROGRAMS_FOLDER
 from tests.backup._repository import PLACE
 from tests.backup._sftp import OWN_ACCOUNT
+from tests.standalone import SHARED
 
 MADE, FOLDER = "946684800", "20000101-000000"
 COPY = f"copie:{FOLDER}"
@@ -178,6 +179,7 @@ class Site:
         """Return a container with the memory and process limits of docker/compose.yaml.j2."""
         mounts = [
             Bind(str(self.code), f"{PROGRAMS_FOLDER}/backup", read_only=True),
+            SHARED,
             Bind(str(self.conf), "/etc/citadelle", read_only=True),
             Bind(str(self.root), PLACE, read_only),
             Bind(str(self.state), "/var/lib/copies"),

@@ -8,7 +8,7 @@ import statistics
 import sys
 import time
 
-from citadelle.machines.data_volumes import PGDATA
+from citadelle.shared.data_paths import PGDATA
 from tests.backup import _local_repository
 
 WANTED_MB, OTHERS, RUNS = 50, 10, 3

@@ -23,6 +23,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import one_database, side_copy, table_role
 from citadelle.recovery.restore.copies import Request
 from citadelle.recovery.restore.one_database import Swap
+from citadelle.shared.dumps import STAGING
 from tests.operator import invoke
 from tests.probes.operations import in_progress
 
@@ -129,7 +130,7 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
     assert run(dpi, kept, "pooled") == [(b"scan", True, "LATIN9")]
     found = declared.observe(dpi.topology, Patroni(dpi).require_leader())
     assert state.differences(dpi.topology, found) == []
-    assert one_database.STAGING not in found.databases
+    assert STAGING not in found.databases
     assert in_progress(dpi) == {}
 
 

@@ -1,11 +1,12 @@
 """Test the exit path of docs/differences.md: a backup restores with Debian's packages alone."""
 
 from citadelle.backup import backups
-from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import Source
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 from tests.backup._repository import sql, take
 from tests.confined import labels
 

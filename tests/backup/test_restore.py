@@ -21,11 +21,12 @@ from citadelle.clients.patroni import Patroni
 from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.machines.data_volumes import PGDATA, run_on_node
+from citadelle.machines.data_volumes import run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place, side_copy
 from citadelle.recovery.restore.copies import Copy, Request
+from citadelle.shared.data_paths import PGDATA
 from tests.probes.operations import in_progress
 
 # The table is larger than a pipe's buffer: its dump must end even if the load is refused.

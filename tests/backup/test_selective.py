@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump.source import Source
 from citadelle.model.parsing.quoting import identifier
 from citadelle.recovery.restore import target
-from citadelle.recovery.restore.copies import STATE_FOLDER
+from citadelle.shared.data_paths import REPLAY_FOLDER
 from tests import standalone
 from tests.backup import _local_repository
 from tests.backup._local_repository import HOME, NEW_STANZA, PAUSE, PRIMARY
@@ -203,6 +203,6 @@ def test_restore_stops_before_the_disk_is_full(repository, history):
 
     with repository.restored(plan) as rows:
         assert (rows[-2]["phase"], rows[-1]["full"]) == ("widen", True)
-    repository.shell(f"fallocate --length 500M {STATE_FOLDER}/filler")
+    repository.shell(f"fallocate --length 500M {REPLAY_FOLDER}/filler")
     with repository.restored(plan) as rows:
         assert (rows[-2]["phase"], rows[-1]["full"]) == ("wal", True)

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.parsing.quoting import identifier, literal
+from citadelle.shared.data_paths import PGDATA
 
 # The name needs quoting in SQL, in a connection string and in a shell.
 BASE, OWNER = 'l\'été "24" $x=1', "owner"

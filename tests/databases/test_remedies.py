@@ -8,13 +8,14 @@ from contextlib import ExitStack, closing, contextmanager
 import psycopg
 import pytest
 
-from citadelle.clients import connect, engine, pgbackrest
+from citadelle.clients import connect, engine
 from citadelle.databases import kept_databases
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.observe import doctor, doctor_facts, pooling
 from citadelle.observe.operations.restore_state import FORMER
+from citadelle.shared.repository_layout import PGBACKREST
 from tests.databases._server import until
 from tests.operator import change_env, invoke
 
@@ -63,7 +64,7 @@ def test_data_put_aside_are_deleted(site):
 
 
 def test_archiving_is_started_again(site):
-    engine.execute(site.cluster.topology.container(site.leader), *pgbackrest.COMMAND, "stop")
+    engine.execute(site.cluster.topology.container(site.leader), *PGBACKREST, "stop")
 
     cure(site, doctor._stopped_archiving)
 

@@ -6,8 +6,8 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import processes
-from citadelle.model.topology.kept_logs import SPOOL
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.log_paths import SPOOL
 from tests.target import HAPROXY
 
 pytestmark = [pytest.mark.ci, pytest.mark.disposable(reason="They stop processes of HAProxy.")]

@@ -11,7 +11,8 @@ import psycopg
 import pytest
 
 from citadelle.clients import engine, postgres
-from citadelle.machines.data_volumes import DATA, run_on_node
+from citadelle.machines.data_volumes import run_on_node
+from citadelle.shared.data_paths import DATA
 from tests import arena
 from tests.life._site import Site
 

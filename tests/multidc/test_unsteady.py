@@ -14,10 +14,10 @@ from citadelle.lab.faults.catalogue import named, unsteady
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.problem import joined
 from citadelle.observe import links, status
 from citadelle.recovery.dr import failback, promote
+from citadelle.shared.data_paths import PGDATA
 from tests.multidc._sites import Sites, with_env
 from tests.operator import invoke
 

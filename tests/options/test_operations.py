@@ -16,11 +16,10 @@ from citadelle.clients import engine, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import slots
 from citadelle.deploy import containers, images
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
-from citadelle.model.topology.disk_layout import WAL
 from citadelle.recovery.dr import failback, promote
+from citadelle.shared.data_paths import PGDATA, WAL_DISK
 from tests.backup._repository import copied
 from tests.machines._cluster import BACK_SECONDS, ensure_primary
 from tests.options.conftest import ADDRESS, BUCKET
@@ -77,7 +76,7 @@ class Application:
         for node in nodes:
             self.wait_replayed(node)
             box = cluster.topology.container(node)
-            assert engine.execute(box, "realpath", f"{PGDATA}/pg_wal").startswith(WAL)
+            assert engine.execute(box, "realpath", f"{PGDATA}/pg_wal").startswith(WAL_DISK)
         segment = self.site.sql("SELECT pg_walfile_name(pg_current_wal_lsn());")
         backups.flush(cluster)
         copied(cluster, "s3")

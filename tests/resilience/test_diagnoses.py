@@ -9,9 +9,10 @@ import pytest
 
 from citadelle.apply import readiness
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, haproxy, pgbackrest, postgres
+from citadelle.clients import engine, haproxy, postgres
 from citadelle.lab.faults import containers
-from citadelle.observe.diagnosis import PGDATA
+from citadelle.shared.data_paths import PGDATA
+from citadelle.shared.repository_layout import PGBACKREST
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -102,13 +103,13 @@ def test_truncated_etcd_database(scene):
 
 def test_forgotten_pgbackrest_stop(scene):
     """The test runs the command that the message advises, to show that it works."""
-    engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "stop")
+    engine.execute(scene.container(scene.primary), *PGBACKREST, "stop")
     try:
         assert "pgbackrest stop" in scene.task("doctor")
         run_advice(scene.task("backup.check", code=2))
         scene.task("backup.check")
     finally:
-        engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "start")
+        engine.execute(scene.container(scene.primary), *PGBACKREST, "start")
 
 
 def test_data_directory_with_wrong_permissions(scene):

@@ -17,6 +17,7 @@ from citadelle.lab.load.mixed_workload import SPREAD_CHECKPOINT
 from citadelle.machines import data_volumes
 from citadelle.recovery.dr import failback, promote
 from citadelle.recovery.restore import target
+from citadelle.shared.data_paths import DATA, PGDATA
 from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive
@@ -110,7 +111,7 @@ def test_failover_while_the_repository_is_away(scene, holder):
     for node in replicas:
         scene.sql(node, "CHECKPOINT")
         if holder == "former primary":
-            data_volumes.run_on_node(scene.cluster, node, f"rm {data_volumes.DATA}/unarchived/*")
+            data_volumes.run_on_node(scene.cluster, node, f"rm {DATA}/unarchived/*")
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
     if holder == "former primary":
@@ -205,7 +206,7 @@ def test_damaged_page_met_by_a_backup(scene):
     path = scene.frozen_table_file()
     assert cluster_checks.replication_problems(scene.cluster) == []
     scene.sql(node, "CHECKPOINT")
-    damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    damage = f"echo abîmé | dd of={PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
     data_volumes.run_on_node(scene.cluster, node, damage)
     before = len(pgbackrest.state(topology)["backups"])
 

@@ -14,6 +14,7 @@ from citadelle.lab.faults.catalogue import named
 from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
 from citadelle.recovery.dr import standby
+from citadelle.shared.data_paths import DATA, PGDATA
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -84,7 +85,7 @@ def test_forced_promotion(scene):
     processes.each(scene.container(scene.primary), "^postgres: .* archiver", "kill", "-STOP")
     scene.write("INSERT INTO kept VALUES (3)")
     containers.kill(scene, scene.primary)
-    digest = f"cat {data_volumes.PGDATA}/global/pg_control {data_volumes.PGDATA}/pg_wal/0* | cksum"
+    digest = f"cat {PGDATA}/global/pg_control {PGDATA}/pg_wal/0* | cksum"
     before = data_volumes.run_on_node(scene.cluster, scene.primary, digest)
     engine.cli.docker("start", *map(scene.container, (scene.standby, scene.remote)))
     scene.wait_problem("personne n'est promu")
@@ -147,7 +148,7 @@ def test_damaged_page_on_the_standby(scene):
     path = scene.frozen_table_file()
     assert cluster_checks.replication_problems(scene.cluster) == []
     containers.stop(scene, node)
-    damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    damage = f"echo abîmé | dd of={PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
     data_volumes.run_on_node(scene.cluster, node, damage)
     containers.revive(scene)
     scene.wait_healthy()
@@ -199,7 +200,7 @@ def test_wal_that_the_lost_primary_never_archived(scene):
 
 def test_last_segment_that_the_standby_never_marked(scene):
     """This happens when the primary dies between a switch record and its segment's padding."""
-    known, wal = cluster_checks.archive_gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
+    known, wal = cluster_checks.archive_gaps(scene.cluster), f"{PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
     # Stop the background writers, so that no WAL record follows the switch.
     writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
@@ -210,7 +211,7 @@ def test_last_segment_that_the_standby_never_marked(scene):
     standby, mark = scene.container(scene.standby), f"{wal}/archive_status/{segment}.done"
     engine.execute(standby, "sh", "-c", 'until rm "$0"; do sleep 0.1; done', mark)
     containers.kill(scene, scene.remote)
-    engine.execute(standby, "sh", "-c", f"rm {data_volumes.DATA}/unarchived/{segment}-*")
+    engine.execute(standby, "sh", "-c", f"rm {DATA}/unarchived/{segment}-*")
     containers.kill(scene, *containers.pod(scene.primary))
     assert scene.rows() == [1, 2]
     engine.cli.docker("unpause", scene.container("backup1"))

@@ -16,6 +16,7 @@ from citadelle.lab.faults import containers
 from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
+from citadelle.shared.data_paths import DATA, PGDATA
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -41,7 +42,7 @@ def test_replica_that_waits_for_a_transaction(scene):
 
 def test_file_that_the_primary_cannot_read(scene):
     """Neither a copy nor a rewind may begin, and each message names the file."""
-    since, file = datetime.now(UTC), f"{data_volumes.PGDATA}/notes.bak"
+    since, file = datetime.now(UTC), f"{PGDATA}/notes.bak"
     data_volumes.run_on_node(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
     try:
         containers.kill(scene, scene.primary)
@@ -87,9 +88,7 @@ def test_catalog_that_stays_locked(scene):
 def test_synchronous_standby_that_opens_no_session(scene):
     """The standby still streams, but must stop being synchronous until it is repaired."""
     node = scene.standby
-    data_volumes.run_on_node(
-        scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map"
-    )
+    data_volumes.run_on_node(scene.cluster, node, f": > {PGDATA}/global/pg_filenode.map")
 
     until(lambda: node not in etcd.read_keys(scene.cluster).complete, "Plus synchrone")
     said = scene.task("status", code=1)
@@ -110,9 +109,7 @@ def test_damaged_etcd_member(scene):
     node = scene.etcd_followers[0]
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
-    data_volumes.run_on_node(
-        scene.cluster, node, f"{damage} of={data_volumes.DATA}/etcd/member/snap/db"
-    )
+    data_volumes.run_on_node(scene.cluster, node, f"{damage} of={DATA}/etcd/member/snap/db")
     engine.cli.docker("start", scene.container(node))
 
     scene.wait_problem(f"{node} ne démarre pas (")

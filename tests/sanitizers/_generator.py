@@ -7,7 +7,8 @@ whose texts, bodies and headers are each mutated with a small probability.
 import random
 import struct
 
-from citadelle.model.network.pools import NEXT_CLIENT, RESET_QUERY
+from citadelle.model.network.pools import RESET_QUERY
+from citadelle.shared.pooler import NEXT_CLIENT
 from tests.probes.wire_client import message
 from tests.sanitizers._server import DATABASES, Session
 

@@ -8,7 +8,7 @@ from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.deploy.images import debian, naming, package_source
 from citadelle.deploy.images.dockerfile import Dockerfile
-from citadelle.machines.data_volumes import DATA
+from citadelle.shared.data_paths import DATA
 
 HERE = Path(__file__).parent
 STAGE = "sanitized"

@@ -15,8 +15,8 @@ import psycopg
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Confined, Tmpfs, Volume
-from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import DATA, PGDATA
 from tests.probes.postgres import PROTOCOL, SSL_REQUEST
 from tests.probes.wire_client import message
 from tests.sanitizers import _image

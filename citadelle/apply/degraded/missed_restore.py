@@ -11,14 +11,21 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd
-from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING
-from citadelle.machines.data_volumes import CREATE_PGDATA, PGDATA, run_on_node
+from citadelle.clients.etcd import RESTORED, RESTORING
+from citadelle.machines.data_volumes import CREATE_PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import restore_state
-from citadelle.observe.operations.restore_state import FORMER, PENDING, RECORD
+from citadelle.observe.operations.restore_state import FORMER, PENDING
+from citadelle.shared.data_paths import PGDATA, RESTORE_RECORD
+from citadelle.shared.etcd_keys import COPY_TIMES, HEALTH, QUARANTINE
 
 SET_ASIDE = shell.load(
-    __file__, "missed_restore.sh", pgdata=PGDATA, former=FORMER, pending=PENDING, record=RECORD
+    __file__,
+    "missed_restore.sh",
+    pgdata=PGDATA,
+    former=FORMER,
+    pending=PENDING,
+    record=RESTORE_RECORD,
 )
 # This is the value for a node that went away after the restore had set its data aside.
 LOST_MIDWAY = f"{RESTORING}midway"
@@ -98,4 +105,4 @@ def reset_returned(cluster: Cluster, steps: Steps) -> None:
                 engine.containers.stop(container.name)
             remove_copies(cluster, [node])
             run_on_node(cluster, node, "\n".join([SET_ASIDE, CREATE_PGDATA]))
-            etcd.delete_keys(cluster, QUARANTINE + node, f"copies/{node}", f"health/{node}")
+            etcd.delete_keys(cluster, QUARANTINE + node, COPY_TIMES + node, HEALTH + node)

@@ -20,10 +20,9 @@ from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.observe import node_progress
 from citadelle.observe.operations.maintenance_state import nodes_of
+from citadelle.shared.markers import SYNC
 
 KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
-# While this file exists, the standby may be synchronous (docker/overrides/promotion.py).
-SYNC = "/run/patroni/sync"
 # How long a disk may take to be mounted: it may wait for the network or for its encryption key.
 DISK_SECONDS = 600
 ADVICE = "Voir « invoke status »."

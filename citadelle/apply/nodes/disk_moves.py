@@ -31,15 +31,13 @@ from citadelle.clients.oneoff.disk_volumes import (
 from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.deploy import delivery, disk_checks
 from citadelle.deploy.disk_checks import Move
-from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, paths
+from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
 from citadelle.observe import disks, node_progress
 from citadelle.observe.operations import restore_state
+from citadelle.shared.data_paths import DATA, FORMER_WAL, WAL_DISK
 
 Report = Callable[[str], None]
-# Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
-FORMER_WAL = "/pgdata/pg_wal.ancien"
 # The wait goes on for as long as a standby's recovery advances.
 FAILOVER_SECONDS = 120
 
@@ -180,7 +178,7 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], report: Report)
             )
     # Move the WAL back into the data volume first, so that the copy of the data includes it.
     if any(map(disk_checks.leaves_wal, moves)):
-        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, report)
+        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL_DISK}, report)
     for one in (one for one in moves if one.target or not is_wal(one.volume)):
         add_copy(cluster, store, one.volume, one.target)
         if one.source or not is_wal(one.volume):
@@ -259,9 +257,10 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
 def _link_wal(cluster: Cluster, store: Store, node: str, report: Report) -> None:
     """Move the WAL to its new disk; if this is interrupted, PostgreSQL's next start finishes it."""
     data, wal = f"data-{node}", f"wal-{node}"
-    store.work("link", {data: DATA, wal: WAL}, lambda text: report(f"{wal}, {text}"))
+    store.work("link", {data: DATA, wal: WAL_DISK}, lambda text: report(f"{wal}, {text}"))
     location = store.locations()[data]
-    store.rename(location, data, _former(cluster, store, wal, location), RENAME, FORMER_WAL)
+    former = _former(cluster, store, wal, location)
+    store.rename(location, data, former, RENAME, f"/pgdata/{FORMER_WAL}")
 
 
 def clean_up(cluster: Cluster) -> None:

@@ -19,6 +19,8 @@ from citadelle.machines import data_volumes, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe.diagnosis import NOBODY
+from citadelle.shared.data_paths import PGDATA
+from citadelle.shared.etcd_keys import QUARANTINE, TIMELINES
 
 STALLED_SECONDS, ANSWER_SECONDS = 180, 10
 # Without a primary, replay ends by waiting for more WAL.
@@ -26,8 +28,8 @@ REPLAY = """
 SELECT pg_last_wal_replay_lsn() - '0/0', wait_event = 'RecoveryRetrieveRetryInterval'
 FROM pg_stat_activity WHERE backend_type = 'startup'"""
 IDENTIFIER = f"""
-if [ -e {data_volumes.PGDATA}/global/pg_control ]; then
-  od -An -N8 -tu8 {data_volumes.PGDATA}/global/pg_control
+if [ -e {PGDATA}/global/pg_control ]; then
+  od -An -N8 -tu8 {PGDATA}/global/pg_control
 fi"""
 
 
@@ -135,7 +137,7 @@ def archived_timeline(cluster: Cluster) -> int:
 def skip_timelines(cluster: Cluster) -> None:
     """Record the timeline that the next promotion must exceed (docker/overrides/promotion.py)."""
     keys = etcd.read_keys(cluster)
-    name = f"timelines/{keys.texts.get('initialize')}"
+    name = f"{TIMELINES}{keys.texts.get('initialize')}"
     taken = max(int(keys.json(name).get("timeline", 0)), archived_timeline(cluster))
     etcd.put_key(cluster, name, json.dumps({"timeline": taken}))
 
@@ -154,12 +156,12 @@ def appoint(cluster: Cluster, seen: etcd.Keys, node: str, left_out: Iterable[str
     skip_timelines(cluster)
     values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
     etcd.write_keys(
-        etcd.as_root(cluster), seen, {etcd.QUARANTINE + name: node for name in left_out} | values
+        etcd.as_root(cluster), seen, {QUARANTINE + name: node for name in left_out} | values
     )
 
 
 def release_empty(cluster: Cluster) -> None:
     """End the quarantine of nodes that have no data to keep: their machine was replaced."""
-    if held := {*etcd.read_keys(cluster).below(etcd.QUARANTINE)}:
+    if held := {*etcd.read_keys(cluster).below(QUARANTINE)}:
         empty = (held & {*cluster.topology.present(cluster.pg)}) - {*identifiers(cluster)}
-        etcd.delete_keys(cluster, *(etcd.QUARANTINE + node for node in empty))
+        etcd.delete_keys(cluster, *(QUARANTINE + node for node in empty))

@@ -17,7 +17,7 @@ from citadelle.clients.oneoff.disk_volumes import COPY, ENGINE, MOUNT_POINT, Sto
 from citadelle.clients.oneoff.volume_transfer import Transfer
 from citadelle.deploy import disk_checks
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.kept_logs import REMOVED
+from citadelle.shared.log_paths import REMOVED
 
 ADD_TO_JOURNAL = shell.load(__file__, "add_to_journal.sh")
 LIST_FILES = ("find", MOUNT_POINT, "-type", "f", "-printf", r"%P %s %T@\n")

@@ -23,12 +23,13 @@ from citadelle.clients.patroni import (
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import translate
+from citadelle.shared.markers import SWITCHOVER
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
-# For REPLAY_SECONDS after this file is touched, the monitor ends the queries that hold back replay
+# For REPLAY_SECONDS after SWITCHOVER is touched, the monitor ends the queries that hold back replay
 # (docker/monitor/readers.py).
-END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
+REPLAY_SECONDS = 15
 # Rows of Patroni's GET /cluster, by node.
 Members = Mapping[str, MemberRow]
 
@@ -50,7 +51,7 @@ def caught_up(cluster: Cluster, leader: str, target: str) -> Poll:
     if _low_lag(row):
         return poll
     console.print(f"  {poll.chosen} est en retard : qui y retient le rejeu perd sa session.")
-    engine.execute(cluster.topology.container(poll.chosen), "touch", END_READERS)
+    engine.execute(cluster.topology.container(poll.chosen), "touch", SWITCHOVER)
     return poll_members(cluster, leader, target, REPLAY_SECONDS)
 
 

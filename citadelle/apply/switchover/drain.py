@@ -26,10 +26,10 @@ from citadelle.base.progress import console, plain
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import entry
 from citadelle.observe.diagnosis import OVERFLOWED
+from citadelle.shared.dumps import LOADER
 
 # A transaction is listed from the first age, and is long from the second, which is PAUSE's timeout.
 SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0

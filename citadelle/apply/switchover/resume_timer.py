@@ -18,9 +18,10 @@ from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
-from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, PAUSE_TOKEN, SOCKET_DIRECTORY, Database
+from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, PAUSE_TOKEN, Database
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
+from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 # The limit counts from the arming, which precedes the first PAUSE, so a pause is always shorter. It
 # must not exceed client_login_timeout (pgbouncer.ini), or clients that connect during a pause would

@@ -41,6 +41,7 @@ from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import disks, routes, snapshot, translate
+from citadelle.shared.etcd_keys import HEALTH
 
 __all__ = [
     "Switchover",
@@ -201,7 +202,7 @@ def _await_returning_standby(cluster: Cluster, patroni: Patroni, leader: str) ->
         return
     with ignoring(CitadelleError):  # a damaged node never becomes synchronous
         # A standby that was set aside must first be well for a while (docs/centres.md).
-        is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
+        is_excluded = etcd.read_keys(cluster).json(f"{HEALTH}{leader}").get("excluded")
         await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
 
 
@@ -370,7 +371,7 @@ def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECO
 def _replaced_standbys(cluster: Cluster, leader: str) -> set[str]:
     """Return the damaged standbys whose place a sound one has (docker/monitor/eligibility.py)."""
     try:
-        return set(etcd.read_keys(cluster).json(f"health/{leader}").get("replaced", ()))
+        return set(etcd.read_keys(cluster).json(f"{HEALTH}{leader}").get("replaced", ()))
     except CitadelleError:
         return set()
 

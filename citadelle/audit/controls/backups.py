@@ -18,9 +18,9 @@ from citadelle.audit.reads import (
     parameters_command,
 )
 from citadelle.backup import backups, keys, repository
-from citadelle.clients import pgbackrest
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import backup_keys
+from citadelle.shared.repository_layout import PGBACKREST
 
 KEY_DAYS = 730
 # The audit waits longer than `status` does, because its other controls load the machine.
@@ -69,7 +69,7 @@ def _restorable(cluster: Cluster) -> Finding:
         return conclude([NO_REPOSITORY], "", "invoke backup.list")
     found = _repository(cluster, leader(cluster))
     good = backups.summary(found) if found and found.backups else ""
-    command = inside_command(cluster, f"{cluster.topology.backup[0]}-jobs", *pgbackrest.COMMAND)
+    command = inside_command(cluster, f"{cluster.topology.backup[0]}-jobs", *PGBACKREST)
     return conclude(backups.warnings(cluster.topology, found), good, f"{command} info")
 
 

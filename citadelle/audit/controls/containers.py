@@ -19,12 +19,12 @@ from citadelle.clients import engine
 from citadelle.deploy import disk_checks
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.machines.vip import address_command, problem
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology import Topology
-from citadelle.model.topology.disk_layout import WAL, devices, paths
+from citadelle.model.topology.disk_layout import devices, paths
+from citadelle.shared.data_paths import PGDATA, WAL_DISK
 
 # Section numbers are those that docker-bench-security prints for this version.
 CIS = "CIS Docker v1.3.1, "
@@ -130,7 +130,7 @@ def _disks(cluster: Cluster) -> Finding:
     faults += disk_checks.absent(cluster).values()
     for node in (node for node in cluster.pg if f"wal-{node}" in wanted and not faults):
         place = engine.execute(topology.container(node), "realpath", f"{PGDATA}/pg_wal")
-        faults += [] if place.startswith(f"{WAL}/") else [f"wal-{node} : avec les données"]
+        faults += [] if place.startswith(f"{WAL_DISK}/") else [f"wal-{node} : avec les données"]
     good = f"{len(wanted)} volumes sur leur disque" if wanted else "aucun disque dédié n'est décrit"
     return conclude(faults, good, "invoke disks")
 

@@ -32,6 +32,9 @@ from citadelle.audit.reads import (
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
+from citadelle.shared.data_paths import DATA, WAL_DISK
+from citadelle.shared.log_paths import POSTGRESQL_LOG
+from citadelle.shared.repository_layout import DRILL_PATH, REPOSITORY_PATH
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 # This version fixes reads of keys next to a granted one, and floods of slow handshakes
@@ -39,14 +42,14 @@ CIS = "CIS PostgreSQL 17 v1.1.0, "
 ETCD_FIXED = (3, 5, 33)
 
 NODE_FOLDERS = {
-    "/var/lib/citadelle": "données",
-    "/var/lib/wal": "WAL",
-    "/var/log/citadelle": "journal",
+    DATA: "données",
+    WAL_DISK: "WAL",
+    POSTGRESQL_LOG: "journal",
 }
 REPOSITORY_FOLDERS = {
-    "/var/lib/pgbackrest/backup": "sauvegardes",
-    "/var/lib/pgbackrest/archive": "WAL archivé",
-    "/var/lib/pgbackrest/drill": "essais de restauration",
+    f"{REPOSITORY_PATH}/backup": "sauvegardes",
+    f"{REPOSITORY_PATH}/archive": "WAL archivé",
+    DRILL_PATH: "essais de restauration",
 }
 LIST_UNENCRYPTED = shell.load(__file__, "list_unencrypted.sh")
 

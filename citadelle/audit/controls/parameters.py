@@ -26,6 +26,7 @@ from citadelle.model.network import listeners
 from citadelle.model.settings import ALWAYS_PRELOADED, preload
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe.operations import upgrade_state
+from citadelle.shared.log_paths import POSTGRESQL_LOG
 
 Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
@@ -58,7 +59,7 @@ CONNECTIONS = {"log_connections": "on", "log_disconnections": "on"}
 LOG_FORMAT = {
     "logging_collector": "on",
     "log_destination": "jsonlog",
-    "log_directory": "/var/log/citadelle",
+    "log_directory": POSTGRESQL_LOG,
     "log_error_verbosity": "verbose",
 }
 QUIET = {

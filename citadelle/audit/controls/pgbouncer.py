@@ -25,6 +25,7 @@ from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import listeners, pools
 from citadelle.model.topology.credentials import REFUSED_GROUP
+from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 Check = Callable[[Cluster], Finding]
 KEYS = "/etc/citadelle/tls"
@@ -73,7 +74,7 @@ def _console(cluster: Cluster) -> tuple[str, ...]:
     """Return the psql command for SHOW CONFIG on the socket that only PgBouncer's user can open."""
     port = cluster.settings.pgbouncer_port
     options = ("--no-password", "--no-psqlrc", "--quiet", "--tuples-only", "--no-align")
-    place = ("--host=/run/pgbouncer", f"--port={port}", "--username=pgbouncer")
+    place = (f"--host={SOCKET_DIRECTORY}", f"--port={port}", "--username=pgbouncer")
     return ("psql", *place, *options, "--command=SHOW CONFIG", "pgbouncer")
 
 

@@ -28,9 +28,9 @@ from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import encryption, keyring, repository
 from citadelle.model.env.keyring import Form
-from citadelle.model.topology import kept_logs
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.log_paths import JOURNAL, POSTGRESQL_LOG
 
 CIS = "CIS Docker v1.3.1, 4.10"
 OBJECTS = ("container", "image", "volume", "network")
@@ -46,7 +46,7 @@ MARKER = re.compile(r"=== (lu|caché) (\S+)")
 # The services' standard output is in their keeper's journal, and not in the engine's log.
 READ_JOURNAL = (
     "find",
-    kept_logs.JOURNAL,
+    JOURNAL,
     "-type",
     "f",
     "-name",
@@ -138,7 +138,7 @@ def _logs(cluster: Cluster) -> Finding:
                 yield f"docker logs {name}", streams.blocks(stream)
         for node in cluster.pg:
             name = cluster.topology.container(node)
-            argv = engine.stream_command(name, "sh", "-c", "cat /var/log/citadelle/*")
+            argv = engine.stream_command(name, "sh", "-c", f"cat {POSTGRESQL_LOG}/*")
             with streams.command(argv) as stream:
                 yield f"journal de {node}", streams.blocks(stream)
         for node in cluster.topology.keepers:

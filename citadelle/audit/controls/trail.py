@@ -25,6 +25,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import kept_logs
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.log_paths import JOURNAL, POSTGRESQL_LOG, SPOOL
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 # This reads the file's value, because the superuser that runs the query has its own.
@@ -38,10 +39,9 @@ UNAUDITED = (
 TRIGGER_ENABLED = (
     "SELECT evtname FROM pg_event_trigger WHERE evtname = 'citadelle_audit' AND evtenabled = 'O';"
 )
-LOG = "/var/log/citadelle"
 # A keeper renews each `sent` every 10 s, if the collector has all that it sent. It can only keep
 # what a container writes to a spool that it may read and free.
-LOG_FILES = ("find", LOG, kept_logs.JOURNAL, kept_logs.SPOOL, "-type", "f")
+LOG_FILES = ("find", POSTGRESQL_LOG, JOURNAL, SPOOL, "-type", "f")
 RECENTLY_SENT = ("-name", "sent", "-mmin", "-1")
 WRITABLE_SPOOL = ("-name", "output", "-writable")
 FRESH = (*LOG_FILES, "(", *RECENTLY_SENT, "-o", *WRITABLE_SPOOL, ")")
@@ -86,11 +86,11 @@ def forwarded(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         fresh = engine.execute(topology.container(f"{node}-log"), *FRESH, user=account).split()
         sources = kept_logs.sources(topology, node)
-        if lost := [name for name in sources if f"{kept_logs.SPOOL}/{name}/output" not in fresh]:
+        if lost := [name for name in sources if f"{SPOOL}/{name}/output" not in fresh]:
             yield f"journal pas gardé : {', '.join(lost)} (« invoke logs --node {lost[0]} »)"
-        places = [f"{kept_logs.JOURNAL}/{name}" for name in sources]
+        places = [f"{JOURNAL}/{name}" for name in sources]
         if node in cluster.pg:
-            places.append(LOG)
+            places.append(POSTGRESQL_LOG)
         if any(f"{place}/sent" not in fresh for place in places):
             yield f"le collecteur ne reçoit pas son journal (« invoke logs --node {node}-log »)"
 

@@ -21,9 +21,9 @@ from citadelle.clients.engine.images import Image
 from citadelle.clients.engine.security import KNOWN_LABELS, Confinement
 from citadelle.clients.oneoff.confined import owned
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.dns_names import RESOLVER_UID
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import TOOLS
+from citadelle.shared.name_resolution import RESOLVER_UID
 
 Rule = Callable[[Expected, Confinement], Iterator[str]]
 

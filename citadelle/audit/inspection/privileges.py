@@ -8,9 +8,15 @@ from citadelle.deploy import delivery, images
 from citadelle.model.network import dns_names
 from citadelle.model.network.flows import flows_of
 from citadelle.model.topology import Topology, kept_logs
-from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
+from citadelle.model.topology.disk_layout import GAUGES, gauges
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.roles import EGRESS_ROLES, UID, Container, Role
+from citadelle.shared.data_paths import DATA, WAL_DISK
+from citadelle.shared.log_paths import POSTGRESQL_LOG
+from citadelle.shared.markers import MARKERS
+from citadelle.shared.name_resolution import RESOLVER_UID
+from citadelle.shared.pooler import SOCKET_DIRECTORY
+from citadelle.shared.repository_layout import COPIES_PATH, REPOSITORY_PATH
 
 # This maps each capability's name in Compose to its number (linux/capability.h).
 CAPABILITIES = {
@@ -22,9 +28,8 @@ CAPABILITIES = {
 }
 NONE: frozenset[str] = frozenset()
 NOBODY = 65534
-CONF, DATA, LOG = "/etc/citadelle", "/var/lib/citadelle", "/var/log/citadelle"
-REPOSITORY = "/var/lib/pgbackrest"
-ARCHIVES, BACKUPS, DRILL = (f"{REPOSITORY}/{part}" for part in ("archive", "backup", "drill"))
+CONF = "/etc/citadelle"
+ARCHIVES, BACKUPS, DRILL = (f"{REPOSITORY_PATH}/{part}" for part in ("archive", "backup", "drill"))
 
 
 @dataclass(frozen=True)
@@ -80,7 +85,7 @@ PRIVILEGES: dict[str, Privileges] = {
         "pg",
         "postgres",
         _unprivileged(Role.PG),
-        tmpfs=frozenset({"/run/postgresql", "/run/patroni", "/tmp"}),  # noqa: S108  # a tmpfs there
+        tmpfs=frozenset({"/run/postgresql", MARKERS, "/tmp"}),  # noqa: S108  # a tmpfs there
     ),
     # The master runs as root to read the keys; the worker keeps only what `usesrc` needs.
     Role.GATEWAY: Privileges(
@@ -95,7 +100,7 @@ PRIVILEGES: dict[str, Privileges] = {
         "haproxy", "haproxy", _unprivileged(Role.HAPROXY), tmpfs=frozenset({"/run/haproxy"})
     ),
     Role.PGBOUNCER: Privileges(
-        "pgbouncer", "pgbouncer", _unprivileged(Role.PGBOUNCER), tmpfs=frozenset({"/run/pgbouncer"})
+        "pgbouncer", "pgbouncer", _unprivileged(Role.PGBOUNCER), tmpfs=frozenset({SOCKET_DIRECTORY})
     ),
     # The container stops as soon as one of its tasks fails, so it needs no health check.
     Role.LOG: replace(_PAUSE, stage="log", processes=_unprivileged(Role.LOG)),
@@ -178,7 +183,7 @@ def _rights(topology: Topology, container: Container) -> Privileges:
     rights = PRIVILEGES[container.role]
     if not dns_names.named_servers(topology, container):
         return rights
-    resolver = {(dns_names.RESOLVER_UID, held) for held in (frozenset({"NET_ADMIN"}), NONE)}
+    resolver = {(RESOLVER_UID, held) for held in (frozenset({"NET_ADMIN"}), NONE)}
     return replace(rights, processes=rights.processes | resolver)
 
 
@@ -217,14 +222,18 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
     """
     name, role, node = container.name, container.role, container.node
     log = f"log-{name.removesuffix('-log')}"
-    volumes = {f"conf-{name}": (CONF, False), f"data-{name}": (DATA, True), log: (LOG, True)}
+    volumes = {
+        f"conf-{name}": (CONF, False),
+        f"data-{name}": (DATA, True),
+        log: (POSTGRESQL_LOG, True),
+    }
     volumes |= kept_logs.mounts(topology, container)
     if role in (Role.AGENT, Role.METRICS):
         volumes[f"data-{node}"] = (DATA, False)
     if role is Role.ALERTS:
         volumes[f"silences-{node}"] = (DATA, True)
     if role in (Role.PG, Role.AGENT):
-        volumes[f"wal-{node}"] = (WAL, role is Role.PG)
+        volumes[f"wal-{node}"] = (WAL_DISK, role is Role.PG)
     if role in (Role.METRICS, Role.DISK):
         volumes |= {name: (f"{GAUGES}/{v}", False) for name, v in gauges(topology, node).items()}
     if role in (Role.COPY, Role.JOBS):
@@ -234,7 +243,7 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
     if role in (Role.BACKUP, Role.JOBS, Role.DISK, Role.MIRROR, Role.S3, Role.COPY):
         volumes[f"backup-{node}"] = (BACKUPS, role is Role.JOBS)
     if role in (Role.JOBS, Role.MIRROR, Role.S3):
-        volumes[f"copies-{node}"] = ("/var/lib/copies", role is not Role.JOBS)
+        volumes[f"copies-{node}"] = (COPIES_PATH, role is not Role.JOBS)
     prefix, known = f"{topology.settings.cluster_name}_", delivery.volumes(topology)
     return frozenset(
         (topology.there(f"{prefix}{v}", node), *at) for v, at in volumes.items() if v in known

@@ -25,6 +25,7 @@ from citadelle.model.network.listeners import (
 )
 from citadelle.model.topology import Endpoint, Topology
 from citadelle.pki import trust_file
+from citadelle.shared.name_resolution import ENGINE_RESOLVER
 
 # A refusal takes milliseconds, so this timeout is ample.
 ANSWER_SECONDS = 4.0
@@ -37,7 +38,6 @@ UNANSWERED = (TimeoutError, ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnE
 PROTOCOL = 196608
 HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: audit\r\nConnection: close\r\n\r\n"
 TCP_LISTEN = "0A"  # linux/net/tcp_states.h
-ENGINE_RESOLVER = "127.0.0.11"  # Docker's own, in every network namespace
 OPERATOR = "operator"
 
 # A client certificate is identified by its plane and its name.

@@ -18,7 +18,6 @@ from citadelle.base import shell
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
-from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff import jobs, prune_guard
 from citadelle.clients.oneoff.confined import (
@@ -40,7 +39,7 @@ COPY, SWITCH, FORMER = "copie-", "bascule-", "ancien-"
 # This prefix names the marker of a node's departure from a machine.
 DEPARTURE = "depart-"
 MOUNT_POINT = "/volume"
-PROGRAM = ROOT / "docker/postgres/disks.py"
+PROGRAM = "postgres/disks.py"
 # Measuring or deleting terabytes of files can take this long.
 SECONDS = 24 * 3600
 # A file system may contain these entries even when it is unused.
@@ -220,7 +219,7 @@ class Store:
         return self._run_measure(self._with_bind(location, read_only=True), folder, "/disk")
 
     def _run_measure(self, helper: Confined, *folders: str) -> tuple[int, int]:
-        argv = ("python3", "-Ic", PROGRAM.read_text(), "measure", *folders)
+        argv = ("python3", "-Ic", jobs.program_text(PROGRAM), "measure", *folders)
         if (row := json.loads(helper.run(*argv, seconds=SECONDS)))["error"]:
             raise CitadelleError(f"Disque illisible sur {self.machine.name} : {row['error']}")
         return row["size"], row["free"]
@@ -240,7 +239,7 @@ class Store:
             *(self._mount(v, at, read_only=v == source) for v, at in volumes.items())
         )
         marks = {"cluster": self.cluster, "ca": self.ca, "copy": ""}
-        argv = ("python3", "-Ic", PROGRAM.read_text(), order, *volumes.values())
+        argv = ("python3", "-Ic", jobs.program_text(PROGRAM), order, *volumes.values())
         engine.containers.remove(name)
         try:
             replace(helper, labels=marks, low_priority=True).detach(name, *argv)

@@ -5,7 +5,9 @@ A job prints JSON lines with ``phase``, ``at``, ``done`` and ``total``. The last
 
 from __future__ import annotations
 
+import importlib
 import json
+import re
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -13,6 +15,7 @@ from typing import Any
 
 from citadelle.base import call_log
 from citadelle.base.numbers import count, duration
+from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 
 Row = dict[str, Any]
@@ -25,6 +28,7 @@ RUN_PROGRAM = (
     'for file in "$0/$1" "$0/${1%%/*}/${1##*/}" "$0/${1##*/}"; do [ ! -e "$file" ] || break; done; '
     'shift; exec /usr/bin/python3 "$file" "$@"'
 )
+SHARED_IMPORT = re.compile(r"^from (citadelle\.shared\.\w+) import (.+)$", re.MULTILINE)
 
 
 @contextmanager
@@ -72,3 +76,17 @@ def format_progress(done: int, total: int, recent: int, seconds: float) -> str:
 def program_command(path: str) -> tuple[str, ...]:
     """Return the command that runs docker/``path`` in an image of this or an earlier release."""
     return "sh", "-c", RUN_PROGRAM, PROGRAMS_FOLDER, path
+
+
+def program_text(path: str) -> str:
+    """Return the text of docker/``path`` for ``python3 -c``, with its shared constants written in.
+
+    The image that runs it may be of the previous release, or lack those modules.
+    """
+    return SHARED_IMPORT.sub(_assignments, (ROOT / "docker" / path).read_text(encoding="utf-8"))
+
+
+def _assignments(statement: re.Match[str]) -> str:
+    """Return one line that gives the names of an import statement their values."""
+    module = importlib.import_module(statement[1])
+    return "; ".join(f"{name} = {getattr(module, name)!r}" for name in statement[2].split(", "))

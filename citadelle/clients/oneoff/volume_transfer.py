@@ -160,7 +160,7 @@ def _ask(container: Confined, order: str, names: Sequence[str]) -> dict[str, Any
     """Have docker/postgres/disks.py work on these names, and return its result for each."""
     if not names:
         return {}
-    argv = ("python3", "-Ic", PROGRAM.read_text(), order, MOUNT_POINT, MOUNT_POINT)
+    argv = ("python3", "-Ic", jobs.program_text(PROGRAM), order, MOUNT_POINT, MOUNT_POINT)
     answer = json.loads(container.run(*argv, stdin=json.dumps(names).encode(), seconds=SECONDS))
     if answer["error"]:
         raise CitadelleError(f"Disque illisible ou plein : {printable(answer['error'])}")

@@ -41,6 +41,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.env import identity, keyring
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
 from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
+from citadelle.shared.dumps import MANIFEST_SUFFIX
 
 CHECKED = (
     "Essai réussi ; rien n'est chargé. Seule la copie dira si les lignes respectent leurs "
@@ -104,7 +105,7 @@ def _require_masked(path: Path) -> None:
     if not encrypted.is_encrypted(path):
         reason = "n'est pas un dump chiffré de Citadelle"
     elif not (manifest := encrypted.Manifest.beside(path)):
-        reason = f"n'a pas son manifeste, {path.name}{encrypted.MANIFEST_SUFFIX}"
+        reason = f"n'a pas son manifeste, {path.name}{MANIFEST_SUFFIX}"
     elif not manifest.masked:
         reason = "a été écrit sans --mask, et contient les vraies données"
     else:

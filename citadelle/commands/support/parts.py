@@ -23,6 +23,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import doctor, doctor_facts, status
+from citadelle.shared.etcd_keys import HEALTH, QUARANTINE
 
 Reader = Callable[[], object]
 # Most lines are about connections, and are left out.
@@ -183,8 +184,8 @@ def _decisions(cluster: Cluster) -> object:
     return _pick(keys.texts, "leader") | {
         "sync": keys.complete,
         "promotion": _pick(keys.json("promotion"), "time node cause"),
-        "quarantine": [*keys.below(etcd.QUARANTINE)],
-        "health": {node: _pick(keys.json(f"health/{node}"), health) for node in cluster.pg},
+        "quarantine": [*keys.below(QUARANTINE)],
+        "health": {node: _pick(keys.json(HEALTH + node), health) for node in cluster.pg},
     }
 
 

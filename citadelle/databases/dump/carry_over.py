@@ -15,7 +15,6 @@ from citadelle.databases.comparison import listed
 from citadelle.databases.dump import dump_locales
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.rewrite import Roles
 from citadelle.model.catalog import DBA, FILE, GROUP_PROFILES, Database, Profile, Role
 from citadelle.model.catalog.secret_settings import may_hold_key
@@ -23,6 +22,7 @@ from citadelle.model.parsing.quoting import identifier, literal, parse_list, suf
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER
 
 
 def is_internal_role(s: Settings, role: str) -> bool:

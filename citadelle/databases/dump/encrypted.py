@@ -19,10 +19,9 @@ import pyrage
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import streams
-from citadelle.model.env.identity import AGE_ARMOR, AGE_HEADER, Identity
+from citadelle.model.env.identity import AGE_ARMOR, Identity
+from citadelle.shared.dumps import AGE_HEADER, MANIFEST_FORMAT, MANIFEST_SUFFIX
 
-# docker/backup/archives/sealed_dump.py writes the manifest.
-MANIFEST_SUFFIX, MANIFEST_FORMAT = ".json", 1
 COPY_AGAIN = "Rien n'est chargé : recopiez-le depuis sa source."
 # These are age's words for a file that ends in its header, in its nonce or between two chunks.
 ENDS_EARLY = ("Incomplete header", "failed to fill whole buffer", "truncated")

@@ -32,7 +32,7 @@ from citadelle.databases.dump import (
 from citadelle.databases.dump.carry_over import CarryOver, Replacement
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
-from citadelle.databases.dump.load_state import LOADER, SKIP, KeptLoad, StoredOutcome, StoredRoles
+from citadelle.databases.dump.load_state import SKIP, KeptLoad, StoredOutcome, StoredRoles
 from citadelle.databases.dump.loader import Run
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
@@ -43,6 +43,7 @@ from citadelle.model.catalog import DBA, Database, Extension
 from citadelle.model.catalog.secret_settings import may_hold_key, revealed
 from citadelle.model.parsing.quoting import identifier
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER
 
 Report = Callable[[str], None]
 Chunks = Generator[bytes, None, None]

@@ -13,9 +13,8 @@ from typing import NotRequired, TypedDict
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER
 
-# The name of the role (config/postgresql/pg_hba.conf.j2), and of the database during the load.
-LOADER = "citadelle_load"
 SKIP = "--skip-unsupported"
 # The database is recorded by its oid, which it keeps when it is renamed.
 NOTED = """

@@ -26,18 +26,16 @@ from citadelle.databases import accounts, role_settings
 from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import obstacles, player, recognise
 from citadelle.databases.dump.dump_text import Rows
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Roles, Step
 from citadelle.databases.dump.statement import Statement
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER, REPLACED
 
 # This group lets owners create objects, as OWNER TO requires; the dump's own grants come last.
 CREATORS = "citadelle_load_owners"
-# The empty database that a loaded one has replaced.
-REPLACED = "citadelle_load_replaced"
 # TimescaleDB keeps the partitions of its tables in this schema, which is the superuser's.
 CHUNKS = "_timescaledb_internal"
 NOBODY = 65534

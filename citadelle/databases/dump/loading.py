@@ -19,8 +19,6 @@ from citadelle.databases.dump import recognise
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
 from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
-from citadelle.databases.dump.load_state import LOADER
-from citadelle.databases.dump.loader import REPLACED
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement
 from citadelle.deploy import render
@@ -31,6 +29,7 @@ from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER, REPLACED
 
 # Selects a few objects of a database, ignoring its extensions and what databases.yml creates; then
 # the extension tables with rows that pg_dump would write. TimescaleDB fills its own tables.

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.workspace import ROOT, SITE
+from citadelle.deploy.images import shared_files
 from citadelle.deploy.images.dockerfile import Dockerfile
 from citadelle.model.settings import Settings, majors
 from citadelle.model.topology import Topology
@@ -141,6 +142,7 @@ def _contents(folder: Path) -> dict[str, bytes]:
     """Return the digest of each stage's instructions, arguments and files; "" has that of all."""
     recipe = Dockerfile((folder / "Dockerfile").read_text(encoding="utf-8"))
     sources = {path.relative_to(folder).as_posix(): path.read_bytes() for path in _sources(folder)}
+    sources |= shared_files.contents()
     found = {}
     for stage in STAGES:
         stages = recipe.closure([stage])
@@ -168,18 +170,25 @@ def _sources(folder: Path) -> list[Path]:
 
 
 def copy_sources(context: Path, folder: Path | None = None) -> None:
-    """Copy docker/, or another folder, into a build context, with the two modes that git knows.
+    """Copy docker/ and the shared package, or else another folder, into a build context.
 
-    An installed package may be read-only or private, and COPY keeps modes, which the tag ignores.
+    Files get one of the two modes that git knows. An installed package may be read-only or private,
+    and COPY keeps modes, which the tag ignores.
     """
-    folder = folder or SOURCES
+    if folder is None:
+        folder = SOURCES
+        for path, content in shared_files.contents().items():
+            _write(context / path, content, 0o644)
     for source in _sources(folder):
-        target = context / source.relative_to(folder)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_bytes(source.read_bytes())
-        target.chmod(files.mode(source))
+        _write(context / source.relative_to(folder), source.read_bytes(), files.mode(source))
     for inner in filter(Path.is_dir, context.rglob("*")):
         inner.chmod(0o755)
+
+
+def _write(target: Path, content: bytes, mode: int) -> None:
+    target.parent.mkdir(parents=True, exist_ok=True)
+    target.write_bytes(content)
+    target.chmod(mode)
 
 
 def name(topology: Topology, stage: str, edition: str | None = None) -> str:

@@ -24,12 +24,13 @@ from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
 from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import backup_processes
-from citadelle.model.topology.disk_layout import WAL, wal
+from citadelle.model.topology.disk_layout import wal
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import RESTORED
+from citadelle.shared.data_paths import DATA, WAL_DISK
+from citadelle.shared.repository_layout import COPIES_PATH
 
 CLUSTER_DATA = Workload("données du cluster", "Mo/s")
 BACKUP = Workload("sauvegarde", "Mo/s")
@@ -54,7 +55,7 @@ FILL = "INSERT INTO citadelle_bench SELECT n, md5(n::text) FROM generate_series(
 DROP = "DROP TABLE IF EXISTS citadelle_bench"
 
 # The image gives this folder to pgBackRest's account.
-SCRATCH = "/var/lib/copies"
+SCRATCH = COPIES_PATH
 PLAIN_COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
 PLAIN_BACKUP, PLAIN_RESTORE = (
     ("--type=full", "backup"),
@@ -176,7 +177,7 @@ def plain_pgbackrest(cluster: Cluster) -> Iterator[Callable[..., str]]:
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     name = topology.container(f"{leader}-bench")
     mounts = [Volume(f"{cluster.name}_data-{leader}", DATA, read_only=True), Volume("", SCRATCH)]
-    mounts += [Volume(volume, WAL, read_only=True) for volume in wal(topology, leader)]
+    mounts += [Volume(volume, WAL_DISK, read_only=True) for volume in wal(topology, leader)]
     pause = topology.container(f"{leader}-net")
     network = f"container:{pause}"
     bounds = backup_processes.bounds(cluster.settings)

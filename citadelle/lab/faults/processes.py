@@ -16,7 +16,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.lab.faults.fault import FaultContext
-from citadelle.machines.data_volumes import PGDATA
+from citadelle.shared.data_paths import PGDATA
 
 # Basic regular expressions on a process's command line, its arguments separated by blanks.
 # Patroni's script names its interpreter `python`, or `python3` in images up to 1.4.0.

@@ -16,11 +16,11 @@ from citadelle.base.numbers import size
 from citadelle.base.waiting import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.repository_records import Gap
 from citadelle.lab.load.ledger_table import READ_SECONDS
 from citadelle.lab.load.mixed_databases import BATCHES, Databases
 from citadelle.lab.load.session import TimeoutConnection
 from citadelle.model.cluster import Cluster
+from citadelle.shared.repository_records import Gap
 
 # Replication or archiving that makes no progress for this long is considered stuck.
 STALLED_SECONDS = 90.0

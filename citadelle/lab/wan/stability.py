@@ -30,13 +30,12 @@ from citadelle.lab.report import stress_report
 from citadelle.lab.wan import emulation
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
+from citadelle.shared.markers import REMOTE_TRIAL
 
 # The interval between samples; Patroni itself checks every `loop_wait`.
 PERIOD_SECONDS = 5.0
 # The load is light because the run tests the timeouts, not the throughput.
 THREADS, WRITES_PER_SECOND = 2, 20.0
-# While this file is recent, a standby does not become synchronous (docker/monitor/nosync.py).
-TRIAL = "/run/patroni/remote-trial"
 # The exchange of standbys takes up to this long, so a shorter run does not try it.
 EXCHANGE_SECONDS = 20.0
 # It waits until a remote standby lags by less than this.
@@ -144,7 +143,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
             with uninterrupted():
                 emulation.off(cluster)
                 if exchange_at:
-                    _on_near_nodes(cluster, "rm", "-f", TRIAL)
+                    _on_near_nodes(cluster, "rm", "-f", REMOTE_TRIAL)
     after = raft_terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
     if exchanged := next((sample for sample in samples if sample.is_exchanged), None):
@@ -175,7 +174,7 @@ def _sample(cluster: Cluster, load: Load, exchange_at: float | None) -> Iterable
         if exchange_at and at >= exchange_at and any(lag < LEVEL_BYTES for lag in remote_lags):
             is_exchanged = True
         if is_exchanged:
-            _on_near_nodes(cluster, "touch", TRIAL)
+            _on_near_nodes(cluster, "touch", REMOTE_TRIAL)
         yield Sample(at, leader, timeline, lags, synchronous, is_exchanged)
 
 

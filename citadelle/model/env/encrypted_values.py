@@ -10,13 +10,13 @@ import base64
 import binascii
 import re
 
-from citadelle.model.env import identity
 from citadelle.model.env.keyring import Form, Keyring
 from citadelle.model.settings import FIELDS
+from citadelle.shared.dumps import AGE_HEADER
 
 MARK = "age:"
 # No password of an earlier release starts with all of this, though one may start with MARK.
-START = MARK + base64.b64encode(identity.AGE_HEADER).decode()
+START = MARK + base64.b64encode(AGE_HEADER).decode()
 # What is left of an encrypted value whose start was damaged: the shortest has 280 characters.
 REMAINS = re.compile(rf"^{MARK}|[A-Za-z0-9+/]{{200}}")
 VARIABLES = tuple(name for name, one in FIELDS.items() if "Secret" in str(one.type))

@@ -29,10 +29,11 @@ from citadelle.base import environment, memory_file
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import public_keys
+from citadelle.shared.dumps import AGE_HEADER
 
 FILE_VARIABLE, COMMAND_VARIABLE = "CITADELLE_IDENTITY", "CITADELLE_IDENTITY_COMMAND"
-# An age file starts with one of these (age-encryption.org/v1).
-AGE_HEADER, AGE_ARMOR = b"age-encryption.org/v1", b"-----BEGIN AGE ENCRYPTED FILE-----"
+# An armored age file starts with this (age-encryption.org/v1).
+AGE_ARMOR = b"-----BEGIN AGE ENCRYPTED FILE-----"
 AGE_SECRET = re.compile(r"^AGE-SECRET-KEY-1\w+", re.MULTILINE)
 # This much of a fingerprint tells the keys of a team apart, and fits in an application_name.
 SHORT = 16

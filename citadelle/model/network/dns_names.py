@@ -16,10 +16,6 @@ from citadelle.model.settings import ALERT_SERVERS, Settings
 from citadelle.model.topology import Topology, split_subnet
 from citadelle.model.topology.roles import Container, Role
 
-# docker/pod/resolve runs under this uid.
-RESOLVER_UID = 65533
-# The resolver puts this mark on the packets that it allows out; the other filters accept it.
-MARK = 53
 # Virtual addresses start at this host number of the `out` network, above those of the nodes.
 FIRST_VIRTUAL = 110
 # No external server is in these (RFC 6890): this host, loopback, link-local, multicast, reserved.

@@ -10,16 +10,14 @@ from citadelle.model.parsing.network_variables import is_address
 from citadelle.model.parsing.quoting import identifier
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.shared.ldap import LDAP_CONFIGURATION, RELAY_DOMAIN
 
 # These files are delivered beside pg_hba.conf and read at each login: libldap's settings, the
 # directory's CA and the bind password (docker/extension/directory.c).
-CONFIGURATION, AUTHORITY, SECRET = FILES = ("ldap.conf", "ldap-ca.crt", "ldap.secret")
+CONFIGURATION, AUTHORITY, SECRET = FILES = (LDAP_CONFIGURATION, "ldap-ca.crt", "ldap.secret")
 USERNAME = "$username"
 # The LDAP port and that of Active Directory's global catalog start in clear text.
 STARTTLS_PORTS = (389, 3268)
-# Pods resolve no external name. PostgreSQL appends this domain to the directory's name
-# (docker/postgres/launch.py), and the engine's DNS answers with the relay's address.
-RELAY_DOMAIN = "relay.invalid"
 # This timeout applies to each step of a login: the connection, TLS, and each response.
 WAIT_SECONDS = 3
 # Only forward secrecy and AEAD are allowed. Windows Server has TLS 1.3 only from 2022 on.

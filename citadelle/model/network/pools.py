@@ -9,14 +9,13 @@ from dataclasses import dataclass
 from citadelle.model.catalog import LISTING_DATABASE
 from citadelle.model.parsing.quoting import entry, literal
 from citadelle.model.topology import Topology
+from citadelle.shared.pooler import NEXT_CLIENT
 
 # One entry may hold the first share of a pooler's session connections; above the second share, they
 # are running short.
 ENTRY_SHARE, CROWDED = 0.75, 0.8
 # The default size of HikariCP's and node-postgres's pools.
 USUAL_POOL = 10
-# At this comment, PostgreSQL expects a new client's startup parameters (docker/extension/pool.c).
-NEXT_CLIENT = "/* next client */"
 RESET_QUERY = f"DISCARD ALL {NEXT_CLIENT}"
 # How long a connection is reused; less when its place is shared with other session entries.
 REUSE_SECONDS, SHARED_REUSE_SECONDS = 3600, 60

@@ -13,27 +13,27 @@ from urllib.parse import quote, unquote
 
 from citadelle.model.parsing import passwords, variables
 from citadelle.model.parsing.variables import Secret
+from citadelle.shared.repository_layout import ROTATED_FORMAT, ROTATED_PATTERN, STANZA
 
 CURRENT, OTHERS = "BACKUP_KEY", "BACKUP_OTHER_KEYS"
-FIRST, NAME = "main", "main-%Y%m%d-%H%M%S"
-ROTATED = re.compile(r"(main-\d{8}-\d{6})\.[A-Za-z0-9]{32}")
+ROTATED = re.compile(rf"({ROTATED_PATTERN})\.[A-Za-z0-9]{{32}}")
 
 
 def stanza(key: Secret) -> str:
     """Return the stanza that a key opens; the names sort by age."""
     found = ROTATED.fullmatch(key.reveal())
-    return found[1] if found else FIRST
+    return found[1] if found else STANZA
 
 
 def created(name: str) -> datetime | None:
     """Return when the key of a stanza was drawn; None for the cluster's first key."""
-    return None if name == FIRST else datetime.strptime(name, NAME).replace(tzinfo=UTC)
+    return None if name == STANZA else datetime.strptime(name, ROTATED_FORMAT).replace(tzinfo=UTC)
 
 
 def next_stanza(taken: Iterable[str]) -> str:
     """Return a name that sorts after all of these, even if this machine's clock is behind."""
     later = (date + timedelta(seconds=1) for date in map(created, taken) if date)
-    return max([datetime.now(UTC), *later]).strftime(NAME)
+    return max([datetime.now(UTC), *later]).strftime(ROTATED_FORMAT)
 
 
 def split(value: Secret | None) -> dict[str, Secret]:

@@ -8,8 +8,8 @@ from citadelle.model.topology.inventory import DISKS, kind_of
 from citadelle.model.topology.layout import Topology
 from citadelle.model.topology.roles import UID, Role
 
-# Containers mount the WAL disk (docker/postgres/disks.py) and the gauge volumes at these paths.
-WAL, GAUGES = "/var/lib/wal", "/var/lib/disques"
+# Containers mount the gauge volumes at this path.
+GAUGES = "/var/lib/disques"
 
 
 def node_of(volume: str) -> str:
@@ -46,7 +46,7 @@ def paths(topology: Topology) -> dict[str, str]:
 
 
 def wal(topology: Topology, node: str) -> list[str]:
-    """Return a node's WAL volume, to mount at WAL; none when the WAL is with the data."""
+    """Return a node's WAL volume, to mount at WAL_DISK; none when the WAL is with the data."""
     name = f"wal-{node}"
     return [f"{topology.settings.cluster_name}_{name}"] if name in paths(topology) else []
 

@@ -6,12 +6,7 @@ from collections.abc import Mapping
 
 from citadelle.model.topology.layout import Topology
 from citadelle.model.topology.roles import LOGGED, Container, Role
-
-# A container appends its log at SPOOL, and its keeper reads it at SPOOL/container. The keeper
-# stores it at JOURNAL, a volume that the container cannot reach (docker/log).
-SPOOL, JOURNAL = "/var/spool/citadelle", "/var/lib/journal"
-# This folder of a journal holds the logs of removed nodes.
-REMOVED = "removed"
+from citadelle.shared.log_paths import JOURNAL, SPOOL
 
 
 def writers(topology: Topology) -> list[Container]:

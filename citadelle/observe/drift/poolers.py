@@ -15,13 +15,14 @@ from citadelle.clients import engine, pgbouncer
 from citadelle.model.drift import Drift, Effect
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
+from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 SEPARATOR = "\x1e"
 READ = shell.load(
     __file__,
     "read_pooler.sh",
     separator=SEPARATOR,
-    socket_directory=pgbouncer.SOCKET_DIRECTORY,
+    socket_directory=SOCKET_DIRECTORY,
     console=pgbouncer.CONSOLE,
 )
 READ_SECONDS = 10

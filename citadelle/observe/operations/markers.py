@@ -27,6 +27,7 @@ from citadelle.observe.operations.blocking import BLOCKED_BY, WITHOUT_LOST_SITE,
 from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.operations.records import Verdict
 from citadelle.observe.operations.upgrade_state import Stage
+from citadelle.shared.data_paths import SETTLED
 
 
 @dataclass(frozen=True)
@@ -213,7 +214,7 @@ def _restore(record: restore_state.Record) -> Operation | None:
     ways = {}
     if record.stage != restore_state.CANCELLING:
         ways[f"invoke restore {record.request}"] = "la termine"
-    if record.stage != restore_state.SETTLED:
+    if record.stage != SETTLED:
         ways["invoke restore.cancel"] = "remet les données d'avant"
     advice = " ; ".join(f"« {command} » {effect}" for command, effect in ways.items())
     return Operation(Kind.RESTORE, next(iter(ways)), f"Une restauration est inachevée : {advice}.")

@@ -13,19 +13,20 @@ from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import images
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA, PGDATA, run_on_node
+from citadelle.machines.data_volumes import run_on_node
 from citadelle.model.cluster import Cluster
+from citadelle.shared.data_paths import DATA, PGDATA, RESTORE_RECORD
+from citadelle.shared.etcd_keys import QUARANTINE
 
-RECORD = f"{DATA}/restauration-inachevee"
 # A finished restore keeps the data that it has replaced in this folder of each node.
 FORMER = f"{DATA}/avant-restauration"
 # They are here until then. Resuming an unfinished restore thus never overwrites the data that it
 # set aside, and never mistakes them for those of a finished restore.
 PENDING = f"{DATA}/restauration-en-cours"
-# The stages: the data are being restored; they are complete and may have served; they are being
-# discarded.
-RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
-READ = f"[ ! -e {RECORD} ] || cat {RECORD}"
+# These are the stages in which the data are being restored or discarded. In the stage SETTLED, they
+# are complete and may have served.
+RESTORING, CANCELLING = "restoring", "cancelling"
+READ = f"[ ! -e {RESTORE_RECORD} ] || cat {RESTORE_RECORD}"
 IS_EMPTIED = f"if [ -e {PENDING} ] && [ ! -e {PGDATA}/PG_VERSION ]; then echo yes; fi"
 PEEK_SECONDS = 6
 # A container starts slowly on a machine whose disk is busy with the restore.
@@ -82,7 +83,7 @@ def _read_on(cluster: Cluster, nodes: Sequence[str], script: str) -> dict[str, s
 def _was_left_out(cluster: Cluster, name: str) -> bool:
     """Tell whether a later restore has done without this node, whose record is then void."""
     try:
-        reason = etcd.read_keys(cluster).texts.get(etcd.QUARANTINE + name, "")
+        reason = etcd.read_keys(cluster).texts.get(QUARANTINE + name, "")
     except CitadelleError:
         return False
     return reason.startswith((etcd.RESTORING, etcd.RESTORED))
@@ -128,5 +129,6 @@ def _parse(text: str) -> Record:
 def write(cluster: Cluster, name: str, stage: str, request: str = "") -> None:
     """Record a stage on a node; an empty one removes the record."""
     text = shlex.quote(f"{stage} {request}")
-    script = f"printf %s {text} > {RECORD}.new; sync {RECORD}.new; mv {RECORD}.new {RECORD}"
-    run_on_node(cluster, name, script if stage else f"rm -f {RECORD}")
+    draft = f"{RESTORE_RECORD}.new"
+    script = f"printf %s {text} > {draft}; sync {draft}; mv {draft} {RESTORE_RECORD}"
+    run_on_node(cluster, name, script if stage else f"rm -f {RESTORE_RECORD}")

@@ -11,8 +11,8 @@ from enum import StrEnum
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.machines.data_volumes import DATA
 from citadelle.model.settings.majors import MAJORS
+from citadelle.shared.data_paths import DATA
 
 # One node keeps the data of the former version in this folder, for a rollback.
 FORMER = f"{DATA}/avant-version"

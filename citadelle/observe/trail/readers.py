@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
 from citadelle.clients import streams
+from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Confined, Volume
 from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
@@ -20,8 +20,8 @@ from citadelle.observe import journal
 from citadelle.observe.trail.events import Entry
 from citadelle.observe.trail.gaps import Cause, Gap, Period
 from citadelle.observe.trail.record import Log
+from citadelle.shared.log_paths import SEARCHED
 
-PROGRAM, MOUNTS = ROOT / "docker/log/search.py", "/logs"
 DAMAGES = {"torn": Cause.TORN, "pruned": Cause.PRUNED}
 # A filter keeps the lines that hold a word of each group; an empty one reads nothing.
 Filter = Sequence[Sequence[str]]
@@ -101,9 +101,9 @@ def command(cluster: Cluster, machine: Machine, volumes: Iterable[str]) -> list[
     """Return the command line of a confined container that can only read these volumes."""
     prefix = f"{cluster.name}_"
     mounts = [
-        Volume(name, f"{MOUNTS}/{name.removeprefix(prefix)}", read_only=True, nocopy=True)
+        Volume(name, f"{SEARCHED}/{name.removeprefix(prefix)}", read_only=True, nocopy=True)
         for name in volumes
     ]
     image = LocatedName(compose.image(cluster, "log"), machine)
     reader = Confined(image, user=UID[Role.LOG], mounts=mounts, logged=False)
-    return reader.stream_command("/usr/bin/python3", "-c", PROGRAM.read_text(encoding="utf-8"))
+    return reader.stream_command("/usr/bin/python3", "-c", jobs.program_text("log/search.py"))

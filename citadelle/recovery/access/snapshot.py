@@ -18,10 +18,10 @@ from citadelle.databases import kept_databases, state
 from citadelle.databases.drift import internal
 from citadelle.databases.state import DATABASE, ROLE, State
 from citadelle.deploy import images
-from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
+from citadelle.shared.data_paths import DATA
 
 FILE = f"{DATA}/acces-du-jour.json"
 READ = f"if [ -f {FILE} ] && [ ! -L {FILE} ]; then cat {FILE}; fi"

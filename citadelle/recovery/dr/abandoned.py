@@ -19,11 +19,12 @@ from citadelle.clients import engine, etcd, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, standby
+from citadelle.shared.data_paths import DATA, PGDATA
+from citadelle.shared.etcd_keys import QUARANTINE
 
 FOLDER = f"{DATA}/avant-failback"
 CREATE = f"install -d -m 700 -o {UID[Role.PG]} -g {UID[Role.PG]} {FOLDER}"
@@ -60,7 +61,7 @@ def hold_back(cluster: Cluster) -> list[str]:
     keys, states = etcd.read_keys(cluster), containers.health(cluster)
     held = []
     for node in assessment.lost_site(cluster.topology, cluster.pg):
-        reason = keys.texts.get(etcd.QUARANTINE + node)
+        reason = keys.texts.get(QUARANTINE + node)
         is_stopped = states[node] not in containers.RUNNING
         # A node that has missed a restore sets all its data aside (apply/degraded/).
         missed_restore = (reason or "").startswith((etcd.RESTORING, etcd.RESTORED))
@@ -72,7 +73,7 @@ def hold_back(cluster: Cluster) -> list[str]:
 
 def release(cluster: Cluster, nodes: list[str]) -> None:
     """Let these nodes follow the primary, which rewinds them."""
-    etcd.delete_keys(cluster, *(etcd.QUARANTINE + node for node in nodes))
+    etcd.delete_keys(cluster, *(QUARANTINE + node for node in nodes))
 
 
 def with_lost_commits(cluster: Cluster, nodes: list[str]) -> list[str]:

@@ -24,21 +24,13 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
-from citadelle.clients.etcd import (
-    QUARANTINE,
-    SITE_LOST,
-    Etcd,
-    EtcdError,
-    Keys,
-    prefix,
-    puts,
-    range_of,
-)
+from citadelle.clients.etcd import SITE_LOST, Etcd, EtcdError, Keys, prefix, puts, range_of
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.etcd_keys import QUARANTINE, TIMELINES
 
 # Reading the WAL and a single-member election take a few seconds on two slow cores.
 ONCE_SECONDS = 60
@@ -256,7 +248,7 @@ def _parse_state(topology: Topology, answers: list[Answer]) -> MemberState:
     for row in keys.get("kvs", []):
         key = base64.b64decode(row["key"]).decode().removeprefix(prefix(topology))
         values[key] = base64.b64decode(row.get("value", "")).decode()
-    timeline_key = f"timelines/{values.get('initialize')}"
+    timeline_key = f"{TIMELINES}{values.get('initialize')}"
     return MemberState(
         members=tuple(sorted(member["name"] for member in members["members"])),
         users=frozenset(users.get("users", [])),

@@ -12,6 +12,7 @@ import json
 import re
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 
 from citadelle.apply.nodes import election
 from citadelle.apply.nodes.election import ANSWER_SECONDS, STALLED_SECONDS, Position
@@ -23,22 +24,19 @@ from citadelle.base.progress import warn
 from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, etcd, postgres
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume
-from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.dr.data_loss import ReplicaProgress
+from citadelle.shared.data_paths import DATA, PGDATA, WAL_DISK
+from citadelle.shared.markers import FETCH_FAILED, FETCH_ONCE, MARKERS, PROMOTE_CLOSED
+from citadelle.shared.wal import SEGMENT_BYTES
 
-# docker/monitor/fetch-wal reads the first file, and writes the second when it fails.
-FETCH, FAILED = "/run/patroni/fetch-wal-once", "fetch-wal-failed"
 # This exceeds wal_retrieve_retry_interval, so PostgreSQL has asked for its next segment by then.
 FETCH_SECONDS = 10
-SEGMENT_BYTES = 16 * 2**20
 
 ADVICE = "Voir « invoke logs » ; personne n'a été promu."
 # Replay is considered finished when it stays on one segment for this long.
 STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
-# docker/overrides/promotion.py reads this file.
-PROMOTE_FLAG = "/run/patroni/promote-closed"
 # docker/extension/slots.c reads this file.
 MARK_SLOTS = f"touch {PGDATA}/pg_replslot/invalidate; sync {PGDATA}/pg_replslot"
 
@@ -55,7 +53,7 @@ def replay_archive(cluster: Cluster, node: str) -> bool:
     archived = timelines.observe(cluster.topology)
     if not (timeline := _target_timeline(cluster, position, archived)):
         return False
-    script = f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
+    script = f"rm -f {FETCH_FAILED}; echo {timeline} > {FETCH_ONCE}"
     lease_end = time.monotonic() + 2 * cluster.settings.patroni_ttl
     try:
         while position not in reached and not (archived and position.lsn >= archived.lsn):
@@ -68,10 +66,10 @@ def replay_archive(cluster: Cluster, node: str) -> bool:
             engine.execute(container, "sh", "-c", script)
             time.sleep(FETCH_SECONDS)  # PostgreSQL polls the archive at its own pace
             position = final_position(cluster, node)
-            if FAILED in engine.execute(container, "ls", "/run/patroni").split():
+            if Path(FETCH_FAILED).name in engine.execute(container, "ls", MARKERS).split():
                 return False
     finally:
-        engine.execute(container, "rm", "-f", FETCH)
+        engine.execute(container, "rm", "-f", FETCH_ONCE)
     if archived is None:
         warn(
             "Le dépôt n'a pas dit où finit son WAL : il n'a pas été possible de vérifier que "
@@ -139,7 +137,7 @@ def force_promotion(cluster: Cluster, node: str) -> None:
     if refuses_connections(cluster, node):
         # Patroni's API refuses to fail over to a candidate that reports no position.
         etcd.put_key(cluster, "failover", json.dumps({"member": node}))
-        engine.execute(cluster.topology.container(node), "touch", PROMOTE_FLAG)
+        engine.execute(cluster.topology.container(node), "touch", PROMOTE_CLOSED)
 
 
 def invalidate_slots_on_promotion(cluster: Cluster, node: str) -> None:
@@ -154,7 +152,7 @@ def on_data(cluster: Cluster, node: str, *, read_only: bool = True) -> Confined:
     mounts = [
         Volume(name, path, read_only=read_only)
         for path, name in container.volumes.items()
-        if path in (DATA, "/var/lib/wal")
+        if path in (DATA, WAL_DISK)
     ]
     image = topology.there(container.image_id, node)
     return Confined(image, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"})

@@ -18,15 +18,15 @@ from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.observe import absence, node_progress, operations, translate
 from citadelle.recovery.repair import etcd_repair
+from citadelle.shared.data_paths import PGDATA
+from citadelle.shared.etcd_keys import COPY_TIMES, HEALTH, QUARANTINE
+from citadelle.shared.wal import TRIAL_COPY, WAL_GONE
 
 STOP_SECONDS, POLL_SECONDS = 60, 5
-# Without -Xfetch, pg_basebackup would wait for archiving. An error about removed WAL is harmless.
-TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
-WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 # Delete pg_control first, so that an interrupted wipe leaves data that cannot be started.
 WIPE = (
-    f"{data_volumes.CREATE_PGDATA}; rm -f {data_volumes.PGDATA}/global/pg_control; "
-    f"find {data_volumes.PGDATA} -mindepth 1 -delete"
+    f"{data_volumes.CREATE_PGDATA}; rm -f {PGDATA}/global/pg_control; "
+    f"find {PGDATA} -mindepth 1 -delete"
 )
 SENT = "SELECT pg_size_pretty(max(backup_streamed)) FROM pg_stat_progress_basebackup"
 STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
@@ -130,7 +130,7 @@ def _rebuild_replica(
 def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
     """Test the primary with a discarded base backup; CitadelleError names the failing file."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    argv = [*TRIAL, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
+    argv = [*TRIAL_COPY, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
     argv.append(f"--username={cluster.settings.replicator_user}")
     pool = ThreadPoolExecutor(1)
     work = pool.submit(
@@ -153,7 +153,7 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
 
 def _is_copying(keys: etcd.Keys, node: str) -> bool:
     """Tell whether the node is being copied, and is not merely waiting after a failed attempt."""
-    blocked = keys.json(f"health/{node}").get("repair_blocked")
+    blocked = keys.json(HEALTH + node).get("repair_blocked")
     return (
         keys.json(f"members/{node}").get("state") == PatroniState.CREATING_REPLICA and not blocked
     )
@@ -170,7 +170,7 @@ def _wipe(cluster: Cluster, node: str) -> None:
         wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
         _require_source(cluster, node)
         data_volumes.run_on_node(cluster, node, WIPE)
-        etcd.delete_keys(cluster, etcd.QUARANTINE + node, f"copies/{node}", f"health/{node}")
+        etcd.delete_keys(cluster, QUARANTINE + node, COPY_TIMES + node, HEALTH + node)
     finally:
         for name in topology.services(node):
             engine.containers.start(topology.container(name))
@@ -187,7 +187,7 @@ def _require_source(cluster: Cluster, node: str) -> None:
         reason = f"{node} est le primaire : « invoke switchover » d'abord"
     elif keys.damaged(leader):
         reason = f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md"
-    elif keys.json(f"health/{leader}").get("stalled"):
+    elif keys.json(f"{HEALTH}{leader}").get("stalled"):
         reason = f"{leader} est bloqué : « invoke status »"
     elif paused:
         reason = "Patroni est en pause : « invoke patronictl --arguments resume »"

@@ -26,17 +26,16 @@ from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import images
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology.roles import UID, Role
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.target import Plan
+from citadelle.shared.data_paths import DATA, REPLAY_FOLDER
+from citadelle.shared.wal import SEGMENT_BITS, history_rows
 
 TMPFS_PATHS = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the container
-# docker/backup/restore/replay.py records its progress in this folder.
-STATE_FOLDER = f"{DATA}/restauration"
-RESET_STATE = f"rm -rf {STATE_FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {STATE_FOLDER}"
+RESET_STATE = f"rm -rf {REPLAY_FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {REPLAY_FOLDER}"
 RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
 MAKE_ROOM = "Faites de la place : le cluster y écrit aussi."
 # The shutdown checkpoint can take a long time.
@@ -53,15 +52,13 @@ FROM pg_database WHERE datconnlimit = {INVALID_CONNLIMIT}
 HISTORY = """
 SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history');
 """
-FORK = re.compile(r"^(\d+)\t([0-9A-F]+)/([0-9A-F]+)", re.MULTILINE)
-SEGMENT_BITS = 24
 # The commit comes right after the files are removed, so only a few segments are searched.
 SOUGHT_SEGMENTS = 8
 WALDUMP_DONE = "read to its end"
 DUMP_SEGMENT = shell.load(
     __file__,
     "dump_segment.sh",
-    state_folder=STATE_FOLDER,
+    state_folder=REPLAY_FOLDER,
     restore_command=shlex.join(jobs.program_command("backup/restore/restore_command.py")),
     data=DATA,
     waldump_done=WALDUMP_DONE,
@@ -341,8 +338,7 @@ def _half_dropped(copy: Copy) -> list[tuple[int, bool]]:
 
 def _lsn_before_drop(copy: Copy, oid: int) -> str | None:
     """Return the position of the last record before the one that removes a database's files."""
-    forks = FORK.findall(copy.sql(HISTORY))
-    ends = {int(n): (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS for n, high, low in forks}
+    ends = {timeline: lsn >> SEGMENT_BITS for timeline, lsn in history_rows(copy.sql(HISTORY))}
     last, plan = ends[max(ends)], copy.plan()
     programs = f"/usr/lib/postgresql/{plan['version']}/bin"
     for number in range(last, plan["consistent"] - 1, -1)[:SOUGHT_SEGMENTS]:

@@ -23,6 +23,7 @@ from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import copies, side_copy
 from citadelle.recovery.restore.copies import Copy, Request
+from citadelle.shared.data_paths import REPLAY_FOLDER
 
 
 def copy_of(cluster: Cluster) -> Copy:
@@ -63,7 +64,7 @@ def dump(
             # The rules run without a superuser's rights, and may search these indexes.
             collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
             with steps.step("Pseudonymisation") as report:
-                found = job.run(source, plan, key, copies.STATE_FOLDER, report, zone=s.time_zone)
+                found = job.run(source, plan, key, REPLAY_FOLDER, report, zone=s.time_zone)
             console.print(job.COMPARED)
             warn(*found)
         writer = sealed_writer.SealedWriter(source, recipients, copy.plan()["moment"], bool(mask))

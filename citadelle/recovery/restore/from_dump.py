@@ -14,7 +14,6 @@ from citadelle.databases import declared, kept_databases, state
 from citadelle.databases.dump import loading, site_access
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.reader import DumpFile
 from citadelle.databases.state import DATABASE
 from citadelle.model.catalog import FILE, Database
@@ -22,6 +21,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier
 from citadelle.recovery.restore import one_database
 from citadelle.recovery.restore.one_database import HAS_CRON, READ_JOBS, Swap
+from citadelle.shared.dumps import LOADER
 
 SUBSCRIPTIONS = """
 SELECT string_agg(subname, ', ') FROM pg_subscription JOIN pg_database d ON d.oid = subdbid

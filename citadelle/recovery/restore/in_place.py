@@ -22,22 +22,17 @@ from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.databases import collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
-from citadelle.machines.data_volumes import CREATE_PGDATA, PGDATA, refuse_full, run_on_node
+from citadelle.machines.data_volumes import CREATE_PGDATA, refuse_full, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import operations
 from citadelle.observe.operations import restore_state
-from citadelle.observe.operations.restore_state import (
-    CANCELLING,
-    FORMER,
-    PENDING,
-    RESTORING,
-    SETTLED,
-)
+from citadelle.observe.operations.restore_state import CANCELLING, FORMER, PENDING, RESTORING
 from citadelle.recovery.access import enforcement, report, snapshot
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
+from citadelle.shared.data_paths import PGDATA, RESTORE_RECORD, SETTLED
 
 PUT_ASIDE = shell.load(__file__, "put_aside.sh", pending=PENDING, pgdata=PGDATA)
 # Prints how many bytes an interrupted restore has already written.
@@ -48,7 +43,7 @@ PUT_BACK = shell.load(
     __file__, "put_back.sh", pending=PENDING, pgdata=PGDATA, create_pgdata=CREATE_PGDATA
 )
 # A replica starts empty and copies the primary.
-EMPTY = f"rm -rf {PGDATA} {restore_state.RECORD}"
+EMPTY = f"rm -rf {PGDATA} {RESTORE_RECORD}"
 KEEP_FORMER = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
 FINALIZE = shell.load(__file__, "finalize.sh", pgdata=PGDATA)
 

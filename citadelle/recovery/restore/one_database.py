@@ -37,14 +37,14 @@ from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX
 from citadelle.model.topology import Topology
 from citadelle.recovery.restore import side_copy
-from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request
+from citadelle.recovery.restore.copies import Copy, Request
 from citadelle.recovery.restore.target import Plan
+from citadelle.shared.data_paths import REPLAY_FOLDER
+from citadelle.shared.dumps import STAGING
 
-# No hba rule names the staging database, and it only ever holds data that the repository has.
-STAGING = "citadelle_restore"
 # These files hold the OID of the fully loaded staging database, its pg_cron jobs, and the text that
 # names the objects that it lacks.
-STAGING_OID, JOBS, SKIPPED = (f"{STATE_FOLDER}/{name}" for name in ("carried", "cron", "skipped"))
+STAGING_OID, JOBS, SKIPPED = (f"{REPLAY_FOLDER}/{name}" for name in ("carried", "cron", "skipped"))
 WRITE = 'cat > "$1.new"; sync "$1.new"; mv "$1.new" "$1"'
 HAS_CRON = "SELECT true FROM pg_extension WHERE extname = 'pg_cron';"
 READ_JOBS = "SELECT coalesce(jsonb_agg(j), '[]') FROM cron.job j;"

@@ -23,13 +23,14 @@ from citadelle.model.settings import majors
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
 from citadelle.recovery.restore import copies, table_load, table_role, target
-from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request, UnreachableTargetError
+from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
+from citadelle.shared.data_paths import REPLAY_FOLDER
 
-DELIVERED = f"{STATE_FOLDER}/delivered"
+DELIVERED = f"{REPLAY_FOLDER}/delivered"
 # This file marks a failed table restore. The copy is then reused for one hour only, because a
 # relative time such as « hier 18 h » changes its meaning.
-TABLE_FAILED = f"{STATE_FOLDER}/seen"
+TABLE_FAILED = f"{REPLAY_FOLDER}/seen"
 
 
 def copy_of(cluster: Cluster) -> Copy:

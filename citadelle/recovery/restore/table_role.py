@@ -18,9 +18,9 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, role_settings
 from citadelle.databases.dump import loader
-from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import LOADER
 
 # config/postgresql/pg_hba.conf.j2 admits this role from the loopback only.
 ROLE = f"{LOADER}_table"

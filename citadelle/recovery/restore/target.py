@@ -13,9 +13,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.repository_records import ReplayPlan
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
+from citadelle.shared import repository_records
 
 # Returns when the oldest segment still waiting to be archived was completed.
 WAITING = """
@@ -25,7 +25,7 @@ SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHER
 SLACK = timedelta(seconds=2)
 
 
-class Plan(ReplayPlan):
+class Plan(repository_records.Plan):
     """A restore, which docker/backup/restore/planner.py plans and replay.py runs."""
 
     # This is the Unix time that the operator is shown: the target, or else the end of the archive.

@@ -14,14 +14,13 @@ from citadelle.databases import collations, every_database, state
 from citadelle.databases.every_database import RunSql
 from citadelle.databases.extensions import update_sql
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import preload, tuning
-from citadelle.model.topology.disk_layout import WAL
 from citadelle.model.topology.inventory import LocatedName
 from citadelle.observe.operations.upgrade_state import TRASH
 from citadelle.recovery.restore.copies import TMPFS_PATHS
+from citadelle.shared.data_paths import DATA, PGDATA, WAL_DISK
 
 # pg_upgrade hard-links the table files, whatever their size, and only rewrites the catalogs.
 SECONDS = 3600
@@ -82,7 +81,10 @@ class DataDirectory:
         """
         if self._prepare(after):
             return
-        mounts: list[Mount] = [Volume(self.volume, DATA), *(Volume(one, WAL) for one in self.wal)]
+        mounts: list[Mount] = [
+            Volume(self.volume, DATA),
+            *(Volume(one, WAL_DISK) for one in self.wal),
+        ]
         mounts += [Tmpfs(path, options="mode=1777") for path in TMPFS_PATHS]
         container = Confined(
             self.image,

@@ -23,7 +23,6 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
 from citadelle.deploy import compose, containers
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import ENTRIES, entry
@@ -31,6 +30,7 @@ from citadelle.model.settings import MAJOR
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import TRASH, Change, Stage
 from citadelle.recovery.access import enforcement
+from citadelle.shared.data_paths import PGDATA
 
 # Pooled clients are paused for this long at most; they then get errors until a primary serves.
 HOLD_SECONDS = 180

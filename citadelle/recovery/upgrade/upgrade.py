@@ -28,7 +28,6 @@ from citadelle.databases import collations, extensions
 from citadelle.deploy import containers, images, validate
 from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.model.topology.disk_layout import wal
@@ -41,6 +40,7 @@ from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import Copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
+from citadelle.shared.data_paths import PGDATA
 
 RESTORE_FORMER = shell.load(
     __file__, "restore_former.sh", former=FORMER, pgdata=PGDATA, trash=TRASH

@@ -22,9 +22,11 @@ from backup.archives.ordering import Order
 from backup.archives.sealed_dump import DumpError
 from backup.archives.storage import Archive
 from backup.archives.timetable import Period, Rule
-from backup.repository.contents import BACKUPS, BackupRow, State
+from backup.repository.contents import BACKUPS
 from backup.repository.retention import DAY_SECONDS, sound
 from backup.repository.state_files import replace, stored
+
+from citadelle.shared.repository_records import ArchiveRow, BackupRow, MissingRow, State
 
 # The missing archives, each with its last failure.
 MISSING = BACKUPS / "dumps-missing.json"
@@ -54,29 +56,6 @@ class Missing(TypedDict, total=False):
     # No backup leads to its period any more.
     lost: bool
     late: bool
-
-
-class ArchiveRow(TypedDict):
-    """A stored archive in the repository's state. What its manifest does not give is None."""
-
-    database: str
-    period: str
-    instant: str | None
-    size: int | None
-    sha256: str | None
-    path: str
-    expires: str | None
-    damage: str
-
-
-class MissingRow(TypedDict):
-    """A missing archive in the repository's state."""
-
-    database: str
-    period: str
-    error: str
-    late: bool
-    lost: bool
 
 
 class Report(TypedDict):

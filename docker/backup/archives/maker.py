@@ -18,14 +18,16 @@ from typing import IO
 
 from backup.archives import ordering
 from backup.archives.ordering import ERROR, Order, require_room
-from backup.archives.sealed_dump import MANIFEST_SUFFIX, ROLES_SUFFIX, DumpError, SealedDump
+from backup.archives.sealed_dump import DumpError, SealedDump
 from backup.archives.storage import DUMP
-from backup.repository.contents import State, state
+from backup.repository.contents import state
 from backup.repository.retention import sound
 from backup.repository.state_files import stored
 from backup.restore import planner, selection
 from backup.restore.replay import Restore, RestoreError, restored
-from backup.restore.selection import Plan
+
+from citadelle.shared.dumps import MANIFEST_SUFFIX, ROLES_SUFFIX
+from citadelle.shared.repository_records import Plan, State
 
 # The copy runs no background job that changes data, and listens only on its Unix socket.
 SERVER = (

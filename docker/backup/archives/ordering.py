@@ -17,23 +17,18 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from backup.archives import storage
-from backup.archives.sealed_dump import (
-    MANIFEST_SUFFIX,
-    REASON_LENGTH,
-    Checksum,
-    DumpError,
-    Manifest,
-    checksum,
-)
+from backup.archives.sealed_dump import REASON_LENGTH, Checksum, DumpError, Manifest, checksum
 from backup.archives.timetable import month_of
 from backup.repository.contents import BACKUPS
 
+from citadelle.shared import repository_layout
+from citadelle.shared.dumps import AGE_HEADER, MANIFEST_SUFFIX
+
 ORDERS = BACKUPS / "dumps-orders.json"
 # A finished order has a folder here, with either the files of an archive or ERROR.
-RESULTS = Path("/var/lib/pgbackrest/drill/archives")
+RESULTS = Path(repository_layout.DRILL_PATH, "archives")
 ERROR = "error"
 MANIFEST_BYTES = 4096
-AGE_HEADER = b"age-encryption.org/v1\n"
 
 
 class Order(NamedTuple):
@@ -109,7 +104,7 @@ def _copy(source: IO[bytes], target: Path, expected: Checksum, reserve: int) -> 
     with target.open("wb") as file:
 
         def write(block: bytes) -> None:
-            if file.tell() == 0 and not block.startswith(AGE_HEADER):
+            if file.tell() == 0 and not block.startswith(AGE_HEADER + b"\n"):
                 raise DumpError(f"{target.name} n'est pas chiffré par age")
             left = expected["size"] - file.tell()
             if len(block) > left:

@@ -22,8 +22,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TypedDict
 
-FORMAT = 1
-ROLES_SUFFIX, MANIFEST_SUFFIX = ".roles.age", ".json"
+from citadelle.shared.dumps import MANIFEST_FORMAT
+
 PROGRAMS = "/usr/lib/postgresql/{}/bin"
 BLOCK_BYTES = 2**20
 REASON_LENGTH = 400
@@ -137,7 +137,7 @@ class SealedDump:
         """Return the manifest, given the data's Unix time and Citadelle's version."""
         version = subprocess.check_output([self._pg_dump(), "--version"], text=True)
         return {
-            "format": FORMAT,
+            "format": MANIFEST_FORMAT,
             "database": self.database,
             "instant": datetime.fromtimestamp(instant, UTC).isoformat(),
             "postgresql": self.ask("SHOW server_version;").split()[0],

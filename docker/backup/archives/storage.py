@@ -21,19 +21,15 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from backup.archives.sealed_dump import (
-    FORMAT,
-    MANIFEST_SUFFIX,
-    ROLES_SUFFIX,
-    Checksum,
-    Manifest,
-    checksum,
-)
+from backup.archives.sealed_dump import Checksum, Manifest, checksum
 from backup.archives.timetable import YEAR, Rule, label
 from backup.repository.contents import BACKUPS
 from backup.repository.state_files import replace, stored
 
-STORE = Path("/var/lib/pgbackrest/backup/archives")
+from citadelle.shared.dumps import MANIFEST_FORMAT, MANIFEST_SUFFIX, ROLES_SUFFIX
+from citadelle.shared.repository_layout import ARCHIVES_FOLDER, REPOSITORY_PATH
+
+STORE = Path(REPOSITORY_PATH, ARCHIVES_FOLDER)
 # What the last verification found wrong, by folder.
 VERIFIED = BACKUPS / "dumps-verified.json"
 # The off-site copies remove an archive only if this file names it.
@@ -79,7 +75,7 @@ def checked(manifest: Mapping[str, Any]) -> Manifest:
         instant = datetime.fromisoformat(matching(r"2.+\+00:00", manifest["instant"]))
         dump = file(manifest)
         return {
-            "format": FORMAT,
+            "format": MANIFEST_FORMAT,
             "database": matching(r"[^\x00-\x1f\ud800-\udfff]{1,63}", manifest["database"]),
             "instant": instant.isoformat(),
             "postgresql": matching(VERSION, manifest["postgresql"]),

@@ -13,6 +13,8 @@ from backup.copies.target import DELETED
 from backup.repository import file_list, stanzas
 from backup.repository.file_list import DUMPS, REPOSITORY
 
+from citadelle.shared.repository_layout import STANZA
+
 
 def places(kind: str, folder: str, at: float | None) -> list[str]:
     """Return a copy's folder, then those of the files that left it since ``at``, newest first."""
@@ -59,7 +61,7 @@ def _fetched_stanzas(info: Path, at: float | None) -> set[str]:
         if too_recent or not stanzas.NAME.fullmatch(folder.name):
             shutil.rmtree(folder)
     found = {folder.name for folder in info.glob("*/*")}
-    for stanza in found or [stanzas.FIRST]:
+    for stanza in found or [STANZA]:
         for path in (info / name for name in rules.info_files(stanza)):
             if not (path.exists() and path.read_bytes().startswith(rules.ENCRYPTED)):
                 raise OSError(

@@ -19,6 +19,9 @@ from typing import NamedTuple
 from backup.repository import stanzas, timelines, wal_index
 from backup.repository.state_files import replace, stored
 
+from citadelle.shared.repository_layout import STANZA
+from citadelle.shared.wal import SEGMENT_BYTES
+
 COMMIT = re.compile(r"lsn: (\w+/\w+), prev \S+ desc: COMMIT (\S+ \S+) UTC")
 WALDUMP = "/usr/lib/postgresql/{}/bin/pg_waldump"
 # `invoke status` waits for a search, so it reads this many new segments at most. A later search
@@ -63,15 +66,15 @@ def last_in(offsets: Mapping[str, int], major: str, version: int, segment: str) 
 
 def unpack(file: Path, place: Path) -> bool:
     """Decrypt and decompress an archived segment; return False unless it is whole."""
-    if not file.is_file() or file.stat().st_size > 2 * wal_index.SEGMENT_BYTES:
+    if not file.is_file() or file.stat().st_size > 2 * SEGMENT_BYTES:
         return False
     packed = subprocess.run(stanzas.read_command(file), capture_output=True, check=False)
     # A compromised PostgreSQL may have sent a file that expands without end.
-    argv = ["prlimit", f"--fsize={wal_index.SEGMENT_BYTES}", "zstd", "-dqfo", str(place)]
+    argv = ["prlimit", f"--fsize={SEGMENT_BYTES}", "zstd", "-dqfo", str(place)]
     unpacked = subprocess.run(argv, input=packed.stdout, capture_output=True, check=False)
     if packed.returncode or unpacked.returncode:
         return False
-    return place.exists() and place.stat().st_size == wal_index.SEGMENT_BYTES
+    return place.exists() and place.stat().st_size == SEGMENT_BYTES
 
 
 class Search:
@@ -80,7 +83,7 @@ class Search:
     def __init__(self, offsets: Mapping[str, int]) -> None:
         """Take the stanzas, each with the offset of its version numbers."""
         self._offsets = offsets
-        self._path = stanzas.backups(stanzas.FIRST) / "commits.json"
+        self._path = stanzas.backups(STANZA) / "commits.json"
         self._before = stored(self._path)
         self._used: dict[str, float] = {}
 

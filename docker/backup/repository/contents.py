@@ -14,16 +14,20 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, NotRequired, TypedDict
+from typing import Any, NamedTuple, TypedDict, cast
 
 from backup.repository import commits, expiry, lost_wal, stanzas, timelines, wal_index
-from backup.repository.copy_reports import COPIES, CopyStatus, copy_status, replayable_until
+from backup.repository.copy_reports import COPIES, copy_status, replayable_until
 from backup.repository.state_files import replace, stored
 from backup.repository.timelines import HISTORY, Branch, Timeline, Tree
 from backup.repository.wal_index import Range, arrived, number
 
+from citadelle.shared.repository_layout import STANZA
+from citadelle.shared.repository_records import BackupRow, DrillRow, Gap, State, TimelineSummary
+from citadelle.shared.wal import SEGMENT_BYTES, history_rows
+
 # State is kept with the backups, because a compromised PostgreSQL can write to the archive.
-BACKUPS = stanzas.backups(stanzas.FIRST)
+BACKUPS = stanzas.backups(STANZA)
 # This records the repository's creation time, since each backup rewrites pgBackRest's own files.
 MADE = BACKUPS / "made"
 # The last drill's result is kept here so that monitoring and every operator can read it.
@@ -47,89 +51,6 @@ DISORDER_SECONDS = 60
 # are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
 # which cannot replay earlier WAL.
 RETURN, VERSION = 1 << 48, 1 << 64
-
-
-class BackupRow(TypedDict):
-    """One backup in the repository's state. Its dates are in Unix time."""
-
-    label: str
-    stanza: str
-    type: str
-    # The primary's clock gives these two dates, and the repository's clock gives ``taken``.
-    start: float
-    stop: float
-    taken: float
-    # `_add_reach` sets these two.
-    reaches: float | None
-    set_back: bool
-    # These are the bytes of the data, and those that the backup adds to the repository.
-    size: int
-    stored: int
-    # These are the positions (see `place`) of the segments ``first_wal`` and ``wal``.
-    first: int
-    last: int
-    # This tells whether the backup has read a damaged page.
-    error: bool
-    # These are PostgreSQL's major version, and its number in the sequence of `info`.
-    version: str
-    database: int
-    # These are the labels of the backups that it depends on.
-    needs: list[str]
-    first_wal: str
-    wal: str
-    lsn: str
-    abandoned: bool
-    damage: str
-    # keeper.py adds the counted age, in seconds.
-    age: NotRequired[float]
-
-
-class Gap(TypedDict):
-    """A break in the archive, between the segments at the positions ``last`` and ``next``."""
-
-    last: int
-    next: int
-    # Those two segments arrived at these times.
-    since: float
-    until: float
-    # This is the first missing segment, or None at a change of major version.
-    segment: str | None
-
-
-class TimelineSummary(TypedDict):
-    """The cluster's branch, and the other timelines with the time of their last file."""
-
-    current: int
-    ends: list[tuple[int, int]]
-    free: int
-    strays: list[tuple[int, float]]
-    rivals: list[tuple[int, float]]
-
-
-class State(TypedDict):
-    """The repository's state. citadelle/clients/repository_records.py reads it as JSON."""
-
-    backups: list[BackupRow]
-    version: str | None
-    database: int
-    timelines: TimelineSummary
-    damaged_nodes: dict[str, str]
-    gaps: list[Gap]
-    archived: float | None
-    lsn: int | None
-    since: float | None
-    drill: dict[str, Any] | None
-    verified: float | None
-    unexplained: bool
-    damaged_wal: list[str]
-    damaged_histories: list[str]
-    stanza: str
-    stanzas: dict[str, int]
-    # This gives, for each stanza that no key opens, when it last received WAL.
-    locked: dict[str, float]
-    rotating: list[str]
-    expired: list[str]
-    copies: dict[str, CopyStatus]
 
 
 class Info(TypedDict):
@@ -280,7 +201,7 @@ def history(path: Path) -> str | None:
     said = subprocess.run(stanzas.read_command(path), capture_output=True, check=False)
     text = said.stdout.decode(errors="replace")
     rows = [line for line in text.split("\n") if line]
-    if said.returncode or not all(map(timelines.FORK.match, rows)):
+    if said.returncode or not all(map(history_rows, rows)):
         return None
     return text
 
@@ -439,9 +360,9 @@ def state(leader: int = 0) -> State:
         "damaged_nodes": stored(PAGES),
         "gaps": holes,
         "archived": _archived(segments),
-        "lsn": (max(segments).last + 1) * wal_index.SEGMENT_BYTES if segments else None,
+        "lsn": (max(segments).last + 1) * SEGMENT_BYTES if segments else None,
         "since": created(),
-        "drill": stored(DRILL) or None,
+        "drill": cast(DrillRow | None, stored(DRILL) or None),
         "verified": verified.get("date"),
         "unexplained": verified.get("unexplained", False),
         "damaged_wal": [path.name[:24] for _, path, _ in unreadable],

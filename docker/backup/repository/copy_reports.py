@@ -7,37 +7,18 @@ import math
 import re
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any
 
 from backup.repository import expiry, stanzas
 
-if TYPE_CHECKING:  # contents.py imports this module
-    from backup.repository.contents import BackupRow, Gap
+from citadelle.shared import repository_layout
+from citadelle.shared.repository_records import BackupRow, CopyStatus, Gap
 
 # mirror.py writes the status of the off-site copies here.
-COPIES = Path("/var/lib/copies")
+COPIES = Path(repository_layout.COPIES_PATH)
 # A name in that status is kept only if it has this form, and this many files are shown.
 COPIED_NAME = re.compile(r"\w[\w.-]{0,200}(/\w[\w.-]{0,200}){0,9}", re.ASCII)
 SHOWN_FILES = 10
-
-
-class CopyStatus(TypedDict):
-    """An off-site copy in the repository's state. A number that is unknown is 0."""
-
-    # This is the mode of the bucket's object lock, which lasts ``days``.
-    lock: str
-    error: str
-    # The copy has the WAL up to ``date``, and all the files up to ``complete``.
-    date: float
-    complete: float
-    days: float
-    # Only the copy has these files.
-    lost: list[str]
-    lost_count: int
-    # These files differ from their copy.
-    suspects: list[str]
-    damaged_info: list[str]
-    lost_archives: list[str]
 
 
 def copy_status(told: dict[str, Any]) -> CopyStatus:

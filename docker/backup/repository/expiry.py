@@ -15,6 +15,8 @@ from pathlib import Path
 from backup.repository import stanzas
 from backup.repository.state_files import replace, stored
 
+from citadelle.shared.repository_layout import STANZA
+
 # A file's name is its path in the repository. The history keeps the manifest of every backup.
 BACKUP_FILE = re.compile(
     r"backup/[^/]+/(?:backup\.history/\d{4}/)?(?P<label>\d{8}-\d{6}F(?:_\d{8}-\d{6}[DI])?)[/.].+"
@@ -31,7 +33,7 @@ AFTER_ALL_WAL = "F" * 24
 class Record:
     """The oldest backup that the retention keeps, in its stanza; all that precedes has expired."""
 
-    stanza: str = stanzas.FIRST
+    stanza: str = STANZA
     label: str = ""
     # This gives the first segment that is kept, for each version number of that stanza.
     first_segments: Mapping[str, str] = field(default_factory=dict)
@@ -56,7 +58,7 @@ class Record:
 
 
 def _path() -> Path:
-    return stanzas.backups(stanzas.FIRST) / "retention.json"
+    return stanzas.backups(STANZA) / "retention.json"
 
 
 def read() -> Record:

@@ -13,10 +13,12 @@ from backup.repository import stanzas
 from backup.repository.state_files import replace, stored
 from backup.repository.wal_index import Range
 
+from citadelle.shared.repository_layout import STANZA
+
 
 def last_seen(offsets: Mapping[str, int], segments: Iterable[Range]) -> list[Range]:
     """Record the last segment of each timeline, and return those of all readings so far."""
-    path = stanzas.backups(stanzas.FIRST) / "last-segments.json"
+    path = stanzas.backups(STANZA) / "last-segments.json"
     before = stored(path)
     # The versions get other numbers when a stanza expires.
     same_numbers = before.get("stanzas", {}).items() <= offsets.items()

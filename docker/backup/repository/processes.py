@@ -9,7 +9,9 @@ from pathlib import Path
 
 from backup.repository.state_files import stored
 
-LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
+from citadelle.shared import repository_layout
+
+LOCKS = Path(repository_layout.LOCK_PATH)
 PROCESS_MAX = Path(__file__).parents[1] / "process-max"
 
 

@@ -15,7 +15,10 @@ from dataclasses import replace
 
 from backup.archives import owed
 from backup.repository import clocks, expiry, file_list, stanzas
-from backup.repository.contents import BackupRow, State, state
+from backup.repository.contents import state
+
+from citadelle.shared.repository_layout import STANZA
+from citadelle.shared.repository_records import BackupRow, State
 
 DAY_SECONDS = 86400
 FULL_BYTES = 256 * 2**20
@@ -35,7 +38,7 @@ def _dates(known: State) -> dict[str, float]:
 
 def ages(known: State) -> dict[str, float]:
     """Return the counted age of those backups and stanzas. keeper.py keeps the count going."""
-    return clocks.ages(stanzas.backups(stanzas.FIRST) / "ages.json", _dates(known))
+    return clocks.ages(stanzas.backups(STANZA) / "ages.json", _dates(known))
 
 
 def _older_than_retention(known: State) -> set[str]:

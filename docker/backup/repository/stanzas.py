@@ -11,15 +11,14 @@ import json
 import re
 import subprocess
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:  # the image of the off-site copies lacks this module
-    from backup.restore.selection import Plan
+from citadelle.shared.repository_layout import CONFIG_PATH, REPOSITORY_PATH, ROTATED_PATTERN, STANZA
+from citadelle.shared.repository_records import Plan
 
-ROOT = Path("/var/lib/pgbackrest")
-CONFIGURATION = Path("/etc/citadelle/pgbackrest.conf")
-FIRST = "main"
-NAME = re.compile(r"main(-\d{8}-\d{6})?")
+ROOT = Path(REPOSITORY_PATH)
+CONFIGURATION = Path(CONFIG_PATH)
+NAME = re.compile(f"{STANZA}|{ROTATED_PATTERN}")
 # These files, in a stanza's backup folder, mark an unfinished rotation and a removed stanza.
 ROTATING, EXPIRED = "rotating", "expired"
 # pgBackRest could not read its own repository: another key, or another account.
@@ -88,7 +87,7 @@ def _setting(name: str) -> str:
 def current() -> str:
     """Return the stanza of BACKUP_KEY. A rotation changes it without restarting anything."""
     name = Path(_setting("repo1-path")).name
-    return name if NAME.fullmatch(name) else FIRST
+    return name if NAME.fullmatch(name) else STANZA
 
 
 def command(name: str) -> list[str]:
@@ -105,7 +104,7 @@ def read_command(path: Path) -> list[str]:
 
 def command_with_nodes(name: str) -> list[str]:
     """Return the command line for work with the nodes, which only know `main` (see `link`)."""
-    return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={FIRST}"]
+    return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={STANZA}"]
 
 
 def restore_access(name: str) -> tuple[list[str], str]:
@@ -116,22 +115,22 @@ def restore_access(name: str) -> tuple[list[str], str]:
     if not _setting("repo1-host"):
         return command(name), name
     options = (f"--config={CONFIGURATION}", f"--repo1-host-config={configuration(name)}")
-    return ["pgbackrest", *options, f"--stanza={FIRST}"], FIRST
+    return ["pgbackrest", *options, f"--stanza={STANZA}"], STANZA
 
 
 def of_plan(plan: Plan) -> list[str]:
     """Return the stanzas that a restore reads, its backup's first; release 1.2.0 named none."""
-    return [*plan.get("stanzas", [FIRST])]
+    return [*plan.get("stanzas", [STANZA])]
 
 
 def link(name: str) -> None:
     """Make the repo1-path under which a stanza is named `main` (config/backup/place.conf.j2)."""
-    backups(FIRST).mkdir(exist_ok=True)  # it keeps the state files of the whole repository
-    if name == FIRST:
+    backups(STANZA).mkdir(exist_ok=True)  # it keeps the state files of the whole repository
+    if name == STANZA:
         return
     for folder in (archive(name), backups(name)):
         folder.mkdir(0o750, exist_ok=True)
-        path = ROOT / "backup/links" / name / folder.parent.name / FIRST
+        path = ROOT / "backup/links" / name / folder.parent.name / STANZA
         if not path.is_symlink():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.symlink_to(folder)

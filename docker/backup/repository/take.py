@@ -15,9 +15,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from backup.repository import integrity, labels, retention, stanzas, wal_index
-from backup.repository.contents import PAGES, TAKEN, BackupRow, info, state
+from backup.repository.contents import PAGES, TAKEN, info, state
 from backup.repository.processes import copied, processes, transferred
 from backup.repository.state_files import replace, stored
+
+from citadelle.shared.repository_records import BackupRow
 
 POLL_SECONDS = 1
 # This delay between two attempts leaves time for a failover.

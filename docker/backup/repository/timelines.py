@@ -12,11 +12,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from backup.repository.wal_index import SEGMENT_BYTES, Range
+from backup.repository.wal_index import Range
+
+from citadelle.shared.wal import SEGMENT_BYTES, history_rows
 
 HISTORY = re.compile(r"[0-9A-F]{8}\.history")
 RECORD = re.compile(r"([0-9A-F]{8})-([0-9A-F]{8})-([0-9A-F]{8})\.leader")
-FORK = re.compile(r"^(\d{1,10})\t([0-9A-F]{1,8}/[0-9A-F]{1,8})", re.MULTILINE)
 # Without a record, a timeline that outlasted another by this long is taken to be the cluster's.
 OUTLIVED_SECONDS = 600
 # Each skipped timeline number costs a file, so larger jumps are not trusted.
@@ -35,11 +36,11 @@ def forks(history: str) -> dict[int, int]:
     After a PITR to before a failover, PostgreSQL still lists the later timelines, with the ends
     that they had. None of them goes beyond the lowest end that follows it.
     """
-    rows = FORK.findall(history)
-    ends = [lsn(position) for _, position in rows]
+    rows = history_rows(history)
+    ends = [position for _, position in rows]
     for row in reversed(range(len(rows) - 1)):
         ends[row] = min(ends[row], ends[row + 1])
-    parents = [int(parent) for parent, _ in rows]
+    parents = [parent for parent, _ in rows]
     return dict(zip(parents, ends, strict=True))
 
 

@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 
 from backup.repository import stanzas
 
-SEGMENT_BYTES = 16 * 2**20
 # This matches a timeline and a segment number, but not an unfinished ".pgbackrest.tmp" file.
 SEGMENT = re.compile(r"[0-9A-F]{16}000000[0-9A-F]{2}-[^.]+(\.\w+)?")
 # « 18-2 » is the second version of PostgreSQL that this repository has known.

@@ -17,7 +17,9 @@ from pathlib import Path, PurePath
 from backup.repository import commits, stanzas, timelines, wal_index
 from backup.repository.timelines import Branch
 from backup.restore import restore_command
-from backup.restore.selection import Plan
+
+from citadelle.shared.repository_records import Plan
+from citadelle.shared.wal import SEGMENT_BYTES
 
 # Concurrent commits are not written in the order of their dates, and two primaries' clocks differ.
 SLACK_SECONDS = 5
@@ -37,7 +39,7 @@ def is_early(plan: Plan, data: Path, folder: Path, position: int, date: float) -
         return plan["stop"] <= moment < date - SLACK_SECONDS
 
     branch = _branch(plan, data)
-    first = position // wal_index.SEGMENT_BYTES
+    first = position // SEGMENT_BYTES
     arrivals = {number: arrived for number, arrived in _arrivals(plan, branch) if number >= first}
     arrived_earlier = sorted(number for number, arrived in arrivals.items() if is_earlier(arrived))
     following = max(arrived_earlier, default=first) + 1

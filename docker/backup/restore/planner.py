@@ -15,11 +15,11 @@ from functools import partial
 from typing import Any
 
 from backup.repository import commits, contents, integrity, stanzas, timelines, wal_index
-from backup.repository.contents import BackupRow, State
 from backup.repository.timelines import Branch, Choice, Tree
 from backup.restore import selection
 from backup.restore.replay import RestoreError
-from backup.restore.selection import Plan
+
+from citadelle.shared.repository_records import BackupRow, Plan, State
 
 # The search for the last commit before a gap reads at most this many segments.
 SOUGHT_SEGMENTS = 64

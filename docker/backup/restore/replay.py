@@ -25,14 +25,17 @@ from backup.repository import stanzas
 from backup.repository.processes import copied, processes
 from backup.repository.state_files import replace, stored
 from backup.repository.timelines import MOST_SKIPPED, lsn
-from backup.repository.wal_index import SEGMENT_BYTES, number
+from backup.repository.wal_index import number
 from backup.restore import early_stop, restore_command, selection
 from backup.restore.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from backup.restore.restored_server import Server
-from backup.restore.selection import Plan
 
-DATA = Path("/var/lib/citadelle/pgdata")
-FOLDER = Path("/var/lib/citadelle/restauration")
+from citadelle.shared import data_paths
+from citadelle.shared.repository_records import Plan
+from citadelle.shared.wal import SEGMENT_BYTES
+
+DATA = Path(data_paths.PGDATA)
+FOLDER = Path(data_paths.REPLAY_FOLDER)
 POLL_SECONDS = 1
 TARGET_NOT_REACHED = "recovery ended before configured recovery target"
 # This file lists the excluded databases that a selective restore turned out to need.

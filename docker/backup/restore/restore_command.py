@@ -16,7 +16,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from backup.repository import stanzas
-from backup.repository.wal_index import SEGMENT_BYTES, number
+from backup.repository.wal_index import number
+
+from citadelle.shared.wal import SEGMENT_BYTES
 
 PLAN, END, FAILED, OUTAGE = "plan.json", "end", "failed", "outage"
 # Above 125, PostgreSQL stops without ending its recovery: it can be resumed.

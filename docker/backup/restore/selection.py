@@ -14,12 +14,13 @@ import subprocess
 from collections import Counter
 from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import NotRequired, TypedDict
 
 from backup.archives.sealed_dump import SealedDump
 from backup.repository import stanzas
 from backup.repository.stanzas import read_command
 from backup.repository.state_files import replace
+
+from citadelle.shared.repository_records import Databases, Plan
 
 ALWAYS_RESTORED = ("postgres", "template0", "template1")
 DATABASE_FILE = re.compile(r"(?:pg_data/base|pg_tblspc/\d+/[^/]+)/(?P<oid>\d+)/(?P<file>[^/]+)")
@@ -33,52 +34,6 @@ SERVER_OPTIONS = ("--autovacuum=off", "--max-logical-replication-workers=0")
 OIDS = "SELECT json_object_agg(datname, oid) FROM pg_database;"
 # postmaster.pid gives the port on this line, counted from zero.
 PORT_LINE = 3
-
-
-class Database(TypedDict):
-    """A database of a backup, with its size in bytes."""
-
-    name: str
-    size: int
-
-
-# The keys are OIDs.
-Databases = dict[str, Database]
-
-
-class Plan(TypedDict):
-    """A restore, which planner.py plans and replay.py runs."""
-
-    # The restore reads these stanzas, its backup's first. Release 1.2.0 named none.
-    stanzas: NotRequired[list[str]]
-    # These describe the backup. A selective plan's size leaves out the excluded databases.
-    label: str
-    stop: float
-    size: int
-    version: str
-    damaged_pages: bool
-    # This is PostgreSQL's recovery_target_timeline, and ``last_timeline`` is its number.
-    timeline: str
-    last_timeline: int
-    # The data are consistent at the first of these segments, and the archive ends at the second.
-    consistent: int
-    last: int
-    # `planner.plan` adds the next keys once it has chosen the backup.
-    # These say, in French, why later backups were not chosen.
-    skipped: NotRequired[list[str]]
-    # This is the time to reach, or None for the end of the archive.
-    target: NotRequired[float | None]
-    # No timeline has this number or a higher one.
-    free: NotRequired[int]
-    # These history files cannot be read.
-    damaged: NotRequired[list[str]]
-    # A caller may add this position, at which the replay then stops.
-    lsn: NotRequired[str]
-    # Only a selective plan has the next keys. ``reserve`` is the disk space to leave free.
-    databases: NotRequired[list[str]]
-    superuser: NotRequired[str]
-    excluded: NotRequired[Databases]
-    reserve: NotRequired[int]
 
 
 def narrow(plan: Plan, databases: Collection[str], superuser: str) -> Plan:

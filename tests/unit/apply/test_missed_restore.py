@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from citadelle.apply.degraded import missed_restore
-from citadelle.machines.data_volumes import DATA
+from citadelle.shared.data_paths import DATA
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from citadelle.audit.controls import backups
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
-from citadelle.model.parsing import backup_keys
+from citadelle.shared.repository_layout import ROTATED_FORMAT, STANZA
 from tests.unit import factory
 
 
@@ -24,7 +24,7 @@ def test_key_age_comes_from_its_date_or_from_the_repository(
     monkeypatch, repository_days, key_days, ok, said
 ):
     now = datetime.now(UTC)
-    stanza = f"{now - timedelta(key_days):{backup_keys.NAME}}" if key_days else backup_keys.FIRST
+    stanza = f"{now - timedelta(key_days):{ROTATED_FORMAT}}" if key_days else STANZA
     found = repository.Repository(
         (), (), now, since=now - timedelta(repository_days), stanza=stanza
     )

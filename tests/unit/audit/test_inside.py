@@ -8,7 +8,6 @@ from citadelle.audit.inspection import confinement
 from citadelle.audit.inspection.confinement import KernelRule
 from citadelle.audit.inspection.privileges import (
     CAPABILITIES,
-    DATA,
     NOBODY,
     PRIVILEGES,
     Expected,
@@ -16,6 +15,7 @@ from citadelle.audit.inspection.privileges import (
 )
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import DATA
 from tests.laboratory import HOLDERS
 from tests.unit import factory
 

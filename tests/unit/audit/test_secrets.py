@@ -16,8 +16,8 @@ from citadelle.audit.reads import fresh
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import kept_logs
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.log_paths import JOURNAL
 from tests.unit.factory import CLUSTER
 
 NAME = "APP_PASSWORD"
@@ -65,10 +65,10 @@ def test_secret_in_a_kept_log_turns_red(
     (tmp_path / "pgbouncer1" / "2027-01-01T000000.json").write_bytes(VALUE)
 
     def stream_command(_container: str, *argv: str, user: str = "") -> list[str]:
-        if kept_logs.JOURNAL not in argv:
+        if JOURNAL not in argv:
             return ["echo", "LOG: database system is ready"]
         assert user == str(UID[Role.LOG])
-        return [word.replace(kept_logs.JOURNAL, str(tmp_path)) for word in argv]
+        return [word.replace(JOURNAL, str(tmp_path)) for word in argv]
 
     monkeypatch.setattr(engine, "stream_command", stream_command)
     monkeypatch.setattr(engine.containers, "log_command", lambda _: ["true"])

@@ -6,11 +6,12 @@ from datetime import UTC, datetime
 import pytest
 
 from citadelle.backup import fetch
-from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Volume
+from citadelle.shared.repository_layout import REPOSITORY_PATH
 from tests.unit.fake_engines import Engines, read, with_machines, write
 
 SERVER = "srv3"

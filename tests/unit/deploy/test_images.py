@@ -17,8 +17,9 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
 from citadelle.deploy import images
-from citadelle.deploy.images import availability, debian, image_build, naming
+from citadelle.deploy.images import availability, debian, image_build, naming, shared_files
 from citadelle.deploy.images.dockerfile import Dockerfile
+from citadelle.shared import log_paths
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -71,6 +72,40 @@ def test_a_source_changes_the_tags_of_the_images_that_hold_it(sources, name, sta
     after = naming._contents(sources)
 
     assert [stage for stage in images.STAGES if after[stage] != before[stage]] == stages.split()
+
+
+@pytest.mark.parametrize(
+    ("name", "stages"),
+    [
+        ("wal", "pg mirror mask tools"),
+        ("pooler", "pgbouncer pg mask tools"),
+        ("log_paths", "pg log mask tools"),
+        ("name_resolution", "pod wan pg log mirror vip mask tools"),
+    ],
+)
+def test_a_shared_module_changes_the_tags_of_the_images_that_hold_it(
+    sources, tmp_path, monkeypatch, name, stages
+):
+    before = naming._contents(sources)
+    shutil.copy(shared_files.PACKAGE / "__init__.py", tmp_path)
+    shutil.copytree(shared_files.PACKAGE / "shared", tmp_path / "shared")
+    monkeypatch.setattr(shared_files, "PACKAGE", tmp_path)
+    with (tmp_path / f"shared/{name}.py").open("a") as file:
+        file.write("# A comment.\n")
+    after = naming._contents(sources)
+
+    assert [stage for stage in images.STAGES if after[stage] != before[stage]] == stages.split()
+
+
+def test_a_constant_that_a_script_reads_changes_the_tags_of_images_without_python(
+    sources, monkeypatch
+):
+    before = naming._contents(sources)
+    monkeypatch.setattr(log_paths, "SPOOL", "/elsewhere")
+    after = naming._contents(sources)
+
+    assert after["etcd"] != before["etcd"]
+    assert after["haproxy"] != before["haproxy"]
 
 
 def test_every_source_is_in_an_image():

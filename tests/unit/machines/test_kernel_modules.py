@@ -15,6 +15,7 @@ from citadelle.model.cluster import validated_topology
 from citadelle.model.env import env_file
 from citadelle.model.topology import inventory
 from citadelle.model.topology.inventory import HERE
+from citadelle.shared.name_resolution import ENGINE_RESOLVER
 from tests.several import SEVERAL
 from tests.unit import factory
 
@@ -81,7 +82,7 @@ def every_ruleset():
     yield from rendered(validated_topology(env_file.parse(options), inventory.parse(SEVERAL)))
     server = resolver.Server(1, "source.hopital.test", 5432, "192.0.2.9", 0)
     answer = server.rules([IPv4Address("192.0.2.1"), IPv4Address("192.0.2.2")], 0)
-    for nameserver in (resolver.ENGINE_RESOLVER, "192.0.2.53"):
+    for nameserver in (ENGINE_RESOLVER, "192.0.2.53"):
         yield resolver.table([server], [], [nameserver]) + answer
     for script in ("docker/log/keep", "scripts/server/citadelle-reseau-podman"):
         yield (ROOT / script).read_text("utf-8").split("RULES\n")[1]

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from citadelle.observe import diagnosis
+from citadelle.shared.data_paths import PGDATA
 
 
 def logged(kind, message):
@@ -87,10 +88,10 @@ def test_damaged_data_are_copied_again(error):
     ("error", "remedy"),
     [
         (
-            f'data directory "{diagnosis.PGDATA}" has invalid permissions',
-            f"docker exec citadelle-n1 chmod 750 {diagnosis.PGDATA}",
+            f'data directory "{PGDATA}" has invalid permissions',
+            f"docker exec citadelle-n1 chmod 750 {PGDATA}",
         ),
-        (f'data directory "{diagnosis.PGDATA}" has wrong ownership', "chown"),
+        (f'data directory "{PGDATA}" has wrong ownership', "chown"),
         ('lock file "postmaster.pid" is empty', "invoke restart n1"),
         ('could not open file "global/pg_control": Permission denied', "corrigez les droits"),
         ('invalid value for parameter "wal_level": "x"', ".env"),

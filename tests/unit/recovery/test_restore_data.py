@@ -18,6 +18,7 @@ from citadelle.model.topology.roles import COPY
 from citadelle.observe.operations import restore_state
 from citadelle.recovery.restore import in_place, side_copy, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
+from citadelle.shared.data_paths import SETTLED
 from tests.unit.fake_engines import Engines, with_machines, write
 
 SERVERS = {"pg1": "srv1", "pg2": "srv2", "pg3": "srv3"}
@@ -95,9 +96,7 @@ def test_replay_that_misses_its_target_gives_the_former_primary_its_data_back(
     assert postgres.leader == "pg2"
 
 
-@pytest.mark.parametrize(
-    ("stage", "leader"), [(restore_state.SETTLED, None), (restore_state.RESTORING, "pg1")]
-)
+@pytest.mark.parametrize(("stage", "leader"), [(SETTLED, None), (restore_state.RESTORING, "pg1")])
 def test_restored_data_that_may_have_new_writes_are_not_cancelled(engines, postgres, stage, leader):
     restore_state.write(engines.cluster, "pg1", stage, REQUEST.identity)
     postgres.leader = leader
@@ -119,7 +118,7 @@ def test_primary_that_fails_to_start_can_be_cancelled_only_if_it_never_served(
     def fail(*_):
         raise CitadelleError("pg1 ne démarre pas.")
 
-    restore_state.write(cluster, "pg1", restore_state.SETTLED, REQUEST.identity)
+    restore_state.write(cluster, "pg1", SETTLED, REQUEST.identity)
     in_place.bootstrap.start_primary = fail
     with pytest.raises(CitadelleError, match="ne démarre pas"):
         in_place._start_primary(in_place.copy_of(cluster), Steps(), resumed=resumed)

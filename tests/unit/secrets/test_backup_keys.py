@@ -14,6 +14,7 @@ from citadelle.model.env import env_file, keyring, one_secret
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import credentials
+from citadelle.shared.repository_layout import ROTATED_FORMAT
 from tests import team
 
 STANZA = "main-20261231-180000"
@@ -91,7 +92,7 @@ def test_new_key_is_reported_until_it_has_left_the_workstation(home, tmp_path, k
 @pytest.mark.parametrize("rotated", [False, True])
 def test_audit_reads_the_age_of_the_repositorys_key(plain_home, monkeypatch, days, ok, rotated):
     then = datetime.now(UTC) - timedelta(days=days)
-    told = {"stanza": then.strftime(backup_keys.NAME)} if rotated else {"since": then}
+    told = {"stanza": then.strftime(ROTATED_FORMAT)} if rotated else {"since": then}
     found = repository.Repository((), (), None, **told)
     monkeypatch.setattr(repository, "observe", lambda *_: found)
 

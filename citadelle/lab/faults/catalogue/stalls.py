@@ -14,7 +14,7 @@ from citadelle.lab.faults.fault import (
     Fault,
     FaultContext,
 )
-from citadelle.machines.data_volumes import PGDATA
+from citadelle.shared.data_paths import PGDATA
 
 STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
 # While a file lease is held on the next segments (fcntl(2)), PostgreSQL blocks when it opens one,

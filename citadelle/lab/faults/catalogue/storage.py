@@ -14,11 +14,11 @@ from citadelle.clients.oneoff import volume_files
 from citadelle.lab.faults import containers, processes, proofs
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Check, Fault, FaultContext, overload_delay
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
+from citadelle.shared.data_paths import DATA, PGDATA
 
 # Relative to the volume.
-DATA = PGDATA.rpartition("/")[2]
+FOLDER = PGDATA.rpartition("/")[2]
 # This is one byte less than a WAL segment (16 MiB, initdb's default). As on a full disk, writes
 # into existing files go on, but no segment can be finished or created.
 FULL_BYTES = 16 * 1024 * 1024 - 1
@@ -52,7 +52,7 @@ KEPT = "SELECT count(*) FROM pg_ls_waldir() WHERE name = '{}'"
 
 def _wipe(context: FaultContext) -> None:
     containers.kill(context, context.standby)
-    volume_files.wipe(context.cluster, context.standby, DATA, UID[Role.PG])
+    volume_files.wipe(context.cluster, context.standby, FOLDER, UID[Role.PG])
 
 
 def _recreated(context: FaultContext) -> list[Check]:
@@ -87,9 +87,9 @@ def _require_own_disk(context: FaultContext) -> None:
         return engine.execute(context.container(node), "stat", "--format=%d", path)
 
     others = [node for node in context.cluster.pg if node != context.primary]
-    shared = {device(node, data_volumes.DATA) for node in others}
+    shared = {device(node, DATA) for node in others}
     shared.add(device(context.primary, "/etc/citadelle"))
-    if device(context.primary, data_volumes.DATA) in shared:
+    if device(context.primary, DATA) in shared:
         raise CitadelleError(
             f"Rien n'a été provoqué : les données de {context.primary} n'ont pas un système de "
             "fichiers à elles seules. Déclarez-en un dans machines.yml (docs/disques.md)."
@@ -193,9 +193,7 @@ def _recycled(context: FaultContext) -> list[Check]:
 
 def _damage(context: FaultContext) -> None:
     containers.kill(context, context.standby)
-    data_volumes.run_on_node(
-        context.cluster, context.standby, f"rm {data_volumes.PGDATA}/global/pg_control"
-    )
+    data_volumes.run_on_node(context.cluster, context.standby, f"rm {PGDATA}/global/pg_control")
 
 
 def _kill_after_load(context: FaultContext) -> None:

@@ -6,9 +6,11 @@ import struct
 import subprocess
 
 import pytest
-from backup.repository.wal_index import SEGMENT_BYTES
 
 from citadelle.base.workspace import ROOT
+from citadelle.shared.data_paths import UNARCHIVED
+from citadelle.shared.markers import MARKERS
+from citadelle.shared.wal import SEGMENT_BYTES
 
 SENT, PASSED = (3, []), (0, [])
 CURRENT, FORMER, FORK = (f"0000000{n}0000001B000000F{m}" for n, m in ("B1", "A0", "A1"))
@@ -59,18 +61,25 @@ def test_only_a_primary_sends_and_only_its_own(tmp_path, role, name, free, expec
     assert (done.returncode, [p.name for p in kept.iterdir() if p.read_text() == "WAL"]) == expected
 
 
+@pytest.fixture(scope="module")
+def fetch_wal(build_context):
+    """Return the script, with its markers and the kept segments in the current folder."""
+    for name, folder in (("markers", MARKERS), ("data_paths", UNARCHIVED)):
+        constants = build_context / f"shell/{name}.sh"
+        constants.write_text(constants.read_text().replace(folder, "."))
+    return build_context / "monitor/fetch-wal"
+
+
 @pytest.mark.parametrize(
     ("timeline", "segment", "wanted"), [(1, 4, True), (1, 5, False), (1, 8, False), (3, 4, False)]
 )
-def test_wal_that_a_pitr_abandoned_is_not_fetched(tmp_path, timeline, segment, wanted):
+def test_wal_that_a_pitr_abandoned_is_not_fetched(tmp_path, fetch_wal, timeline, segment, wanted):
     """The PITR stopped in segment 5, before the failover that had ended timeline 1 in segment 9."""
     (tmp_path / "pg_wal").mkdir()
     (tmp_path / "pg_wal/00000004.history").write_text("1\t0/9000000\tnone\n\n2\t0/5000A00\tPITR\n")
     (tmp_path / "fetch-wal").write_text("4")
     (tmp_path / "pgbackrest").symlink_to("/bin/true")
-    program = ROOT / "docker/monitor/fetch-wal"
-    script = program.read_text().replace("/run/patroni", ".")
-    argv = ["sh", "-c", script, program, f"{timeline:08X}{segment:016X}", "pg_wal/RECOVERYXLOG"]
+    argv = [fetch_wal, f"{timeline:08X}{segment:016X}", "pg_wal/RECOVERYXLOG"]
 
     done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
 
@@ -87,16 +96,13 @@ def compressed(content):
     return subprocess.run(["zstd", "-qc"], input=content, capture_output=True, check=True).stdout
 
 
-def fetch_for_rewind(folder, kept, pgbackrest):
+def fetch_for_rewind(fetch_wal, folder, kept, pgbackrest):
     """Ask for CURRENT as pg_rewind does; return the exit code and what it would read."""
     kept_file, place = folder / f"{CURRENT}-1B_F1000A00", folder / "RECOVERYXLOG"
     kept_file.write_bytes(kept)
     (folder / "pgbackrest").write_text(f"#!/bin/sh\nfor last; do :; done\n{pgbackrest}\n")
     (folder / "pgbackrest").chmod(0o700)
-    program = ROOT / "docker/monitor/fetch-wal"
-    script = program.read_text().replace("/run/patroni", ".")
-    script = script.replace("/var/lib/citadelle/unarchived", ".")
-    argv = ["sh", "-c", script, program, CURRENT, place]
+    argv = [fetch_wal, CURRENT, place]
 
     path = f"{folder}:{os.environ['PATH']}"
     done = subprocess.run(argv, cwd=folder, env={"PATH": path}, check=False)
@@ -118,26 +124,26 @@ DAMAGED = {
 
 @needs_zstd
 @pytest.mark.parametrize("stored", [bytes, compressed], ids=["moved", "compressed"])
-def test_rewind_gets_a_sound_kept_segment_without_the_repository(tmp_path, stored):
+def test_rewind_gets_a_sound_kept_segment_without_the_repository(tmp_path, fetch_wal, stored):
     whole = wal_segment(0xF1)
 
-    code, content = fetch_for_rewind(tmp_path, stored(whole), "exit 49")
+    code, content = fetch_for_rewind(fetch_wal, tmp_path, stored(whole), "exit 49")
 
     assert (code, content == whole) == (0, True)
 
 
 @needs_zstd
 @pytest.mark.parametrize("damage", DAMAGED)
-def test_rewind_gets_a_damaged_kept_segment_from_the_repository(tmp_path, damage):
+def test_rewind_gets_a_damaged_kept_segment_from_the_repository(tmp_path, fetch_wal, damage):
     kept = DAMAGED[damage](wal_segment(0xF1))
 
-    code, content = fetch_for_rewind(tmp_path, kept, 'printf archived > "$last"')
+    code, content = fetch_for_rewind(fetch_wal, tmp_path, kept, 'printf archived > "$last"')
 
     assert (code, content == b"archived") == (0, True)
 
 
 @needs_zstd
-def test_rewind_gets_nothing_when_the_only_copy_is_damaged(tmp_path):
-    code, content = fetch_for_rewind(tmp_path, bytes(SEGMENT_BYTES), "exit 1")
+def test_rewind_gets_nothing_when_the_only_copy_is_damaged(tmp_path, fetch_wal):
+    code, content = fetch_for_rewind(fetch_wal, tmp_path, bytes(SEGMENT_BYTES), "exit 1")
 
     assert (code, content is None) == (1, True)

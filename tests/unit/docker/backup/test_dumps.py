@@ -20,6 +20,7 @@ from backup.restore.replay import RestoreError
 
 from citadelle.backup import dump_archives, repository
 from citadelle.base.progress import console
+from citadelle.shared.dumps import AGE_HEADER
 from tests.unit.factory import CLUSTER
 
 PARIS = ZoneInfo("Europe/Paris")
@@ -54,7 +55,7 @@ class Site:
         """Stand for a client that is piped through age."""
         if database in self.failing:
             raise DumpError("pg_dump a échoué : page\x1b abîmée")
-        return sealed_dump.checksum(io.BytesIO(ordering.AGE_HEADER + os.urandom(40)), write)
+        return sealed_dump.checksum(io.BytesIO(AGE_HEADER + b"\n" + os.urandom(40)), write)
 
     def keep(self, ahead=0):
         """Run a pass of the keeper, whose clock may be some seconds ahead."""

@@ -7,10 +7,11 @@ from types import SimpleNamespace
 import pytest
 from backup.archives import maker, ordering
 from backup.archives.ordering import ERROR, Order
-from backup.archives.sealed_dump import MANIFEST_SUFFIX, ROLES_SUFFIX, DumpError, SealedDump
+from backup.archives.sealed_dump import DumpError, SealedDump
 from backup.archives.storage import DUMP
 from backup.restore.replay import RestoreError
 
+from citadelle.shared.dumps import MANIFEST_SUFFIX, ROLES_SUFFIX
 from tests.unit.fake_engines import read, write
 
 # The period has two backups, which end at these instants.

@@ -11,8 +11,6 @@ import pytest
 from backup.repository import take, wal_index
 from backup.restore import restore_command
 
-from citadelle.base.workspace import ROOT
-
 
 @pytest.mark.parametrize(
     ("wanted", "size", "max_wal_size", "reserve"),
@@ -30,7 +28,7 @@ from citadelle.base.workspace import ROOT
 )
 @pytest.mark.parametrize("bounded", [False, True])
 def test_queue_is_bounded_only_on_a_disk_in_danger(
-    tmp_path, wanted, size, max_wal_size, reserve, bounded
+    tmp_path, build_context, *, wanted, size, max_wal_size, reserve, bounded
 ):
     """The reserve, in MiB, holds the WAL that is written until the next checkpoint."""
     free = reserve - bounded
@@ -38,7 +36,7 @@ def test_queue_is_bounded_only_on_a_disk_in_danger(
     for name, said in (("df", f"{size - free} {free}"), ("grep", line), ("pgbackrest", '"$@"')):
         (tmp_path / name).write_text(f"#!/bin/sh\necho {said}\n")
         (tmp_path / name).chmod(0o755)
-    argv = [ROOT / "docker/backup/pgbackrest-push", str(wanted), "1024", "pg_wal/1"]
+    argv = [build_context / "backup/pgbackrest-push", str(wanted), "1024", "pg_wal/1"]
     said = subprocess.check_output(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, text=True)
 
     assert ("--archive-push-queue-max=1024MiB" in said) is bounded

@@ -6,7 +6,9 @@ from dataclasses import replace
 import pytest
 from backup.repository import contents, timelines
 from backup.repository.timelines import Record, Timeline, Tree
-from backup.repository.wal_index import SEGMENT_BYTES, Range
+from backup.repository.wal_index import Range
+
+from citadelle.shared.wal import SEGMENT_BYTES
 
 
 class Simulation:

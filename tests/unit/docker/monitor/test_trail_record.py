@@ -9,6 +9,8 @@ import psycopg
 import pytest
 from monitor import trail_record
 
+from citadelle.shared.log_paths import TRAIL_RECORD
+
 FULL = ["full", "", "postgresql"]
 
 
@@ -29,7 +31,7 @@ def check(tmp_path, monkeypatch):
 
 
 def _files(directory):
-    return sorted((directory / trail_record.FOLDER).glob("*.json"))
+    return sorted((directory / TRAIL_RECORD).glob("*.json"))
 
 
 def test_only_a_change_adds_a_line_and_it_names_the_previous_check(check):

@@ -72,6 +72,7 @@ RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /
 COPY log/keep /usr/local/sbin/
 COPY log /usr/local/lib/citadelle/log
 COPY citadelle/shared/log_paths.py /usr/local/lib/citadelle/citadelle/shared/
+COPY shell/log_paths.sh /usr/local/lib/citadelle/shell/
 COPY backup/repository/clocks.py backup/repository/state_files.py /usr/local/lib/citadelle/backup/repository/
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]

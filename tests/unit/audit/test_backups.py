@@ -7,6 +7,7 @@ import pytest
 from citadelle.audit.controls import backups
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
+from citadelle.clients import pgbackrest
 from citadelle.shared.repository_layout import ROTATED_FORMAT, STANZA
 from tests.unit import factory
 
@@ -43,7 +44,7 @@ def test_silent_repository_is_unverifiable(monkeypatch, control):
     def state(*_):
         raise CitadelleError("délai dépassé")
 
-    monkeypatch.setattr(backups.pgbackrest, "state", state)
+    monkeypatch.setattr(pgbackrest, "state", state)
     monkeypatch.setattr(backups, "leader", lambda _: "pg1")
 
     with pytest.raises(CitadelleError, match="pas répondu"):

@@ -29,6 +29,7 @@ from citadelle.commands.shared import (
     create_env,
     current_cluster,
     handle_errors,
+    messages_to_stderr,
     write_json,
 )
 
@@ -86,15 +87,6 @@ def start(_c: Context) -> None:
         if left := restart_stopped.start(current_cluster(), Steps()):
             console.print(f"[red]✘[/] Arrêtés, laissés : {', '.join(left)} (« invoke up »).")
             raise Exit("", code=1)
-
-
-@task
-def fencer(_c: Context) -> None:
-    """Sans effet : les pods remplacent eux-mêmes un primaire mort."""
-    console.print(
-        "Le fencer n'est plus nécessaire : les pods PostgreSQL remplacent eux-mêmes un primaire "
-        "mort (SUCCESSION_SECONDS, docs/succession.md). Désactivez son unité systemd."
-    )
 
 
 @task(help=YES)
@@ -211,7 +203,9 @@ def doctor(
             why += [*seen.full_disks, *(operation.message for operation in seen.operations)]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
-            found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))
+            with messages_to_stderr(when=True), Steps().step("Examen des bases") as report_progress:
+                facts = doctor_facts.read(cluster, seen.leader, report_progress)
+            found = doctor_.advise(seen, facts)
         except CitadelleError as error:
             raise CitadelleError("\n".join(map(str, [*seen.causes, error]))) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()

@@ -68,7 +68,8 @@ def test_idle_cluster(site):
     used = (meter.read()["all"] - before) / 1e6
     print(f"\nidle cluster | {used / IDLE_SECONDS:.0%} of a core")
     for task in ("status", "plan"):
-        argv, variables = operator.argv(task), operator.environment(site.home)
+        argv = operator.argv(task)
+        variables = operator.environment(site.home)
         seconds = statistics.median(measured(argv, variables)[0] for _ in range(5))
         print(f"idle cluster | {task} | {seconds:.2f} s")
 

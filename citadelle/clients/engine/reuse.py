@@ -60,7 +60,8 @@ class _Exec:
 
     def send(self, argv: Sequence[str], stdin: bytes) -> Future[Result]:
         assert self._process.stdin  # noqa: S101  # a pipe
-        number, answer = next(self._numbers), Future[Result]()
+        number = next(self._numbers)
+        answer = Future[Result]()
         self._awaited[number] = answer
         with suppress(BrokenPipeError):  # the engine's message tells why
             self._process.stdin.write(json.dumps([number, argv, stdin.decode("latin1")]).encode())

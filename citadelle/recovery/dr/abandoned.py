@@ -58,7 +58,8 @@ class Branch:
 
 def hold_back(cluster: Cluster) -> list[str]:
     """Stop the lost site's PostgreSQL nodes that no failback has released yet, and return them."""
-    keys, states = etcd.read_keys(cluster), containers.health(cluster)
+    keys = etcd.read_keys(cluster)
+    states = containers.health(cluster)
     held = []
     for node in assessment.lost_site(cluster.topology, cluster.pg):
         reason = keys.texts.get(QUARANTINE + node)

@@ -91,6 +91,11 @@ def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
             # Release 1.3.0 sends everything in one pass, and reports one date.
             if copy.get("complete", copy["date"]) < copy["date"] - OLD_SECONDS:
                 yield "Cette date est celle de son WAL : le reste de la copie est encore en cours."
+            if read_back := copy.get("read_back"):
+                age = duration(max(repository.clock.now().timestamp() - read_back, 0))
+                yield f"Les fichiers qu'elle avait il y a {age} ont tous été relus."
+            else:
+                yield "Elle n'a pas encore été relue en entier."
 
 
 def _unlocked(copy: CopyStatus) -> Iterator[str]:

@@ -73,6 +73,8 @@ class CopyStatus(TypedDict):
     # The copy has the WAL up to ``date``, and all the files up to ``complete``.
     date: float
     complete: float
+    # Every file that it had at this time has been downloaded and compared with the repository.
+    read_back: float
     days: float
     # Only the copy has these files.
     lost: list[str]

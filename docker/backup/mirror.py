@@ -1,7 +1,7 @@
 """Keep a copy of the repository on an SFTP server or in an S3 bucket.
 
-What is copied stays encrypted. The WAL, the backups, the archives and the locks of S3 each have a
-worker, so that none of them waits for another's upload.
+What is copied stays encrypted. The WAL, the backups, the archives, the locks of S3 and the
+reading back each have a worker, so that none of them waits for another's transfer.
 
 ``fetch NAME EPOCH`` brings a copy back as it was then, and ``repair EPOCH`` only what is lost or
 damaged. NAME and EPOCH may be empty. Both print their progress as lines of JSON.
@@ -20,8 +20,9 @@ from datetime import UTC, datetime
 from backup.copies import fetch, rclone, repair
 from backup.copies.archive_pass import DumpCopier
 from backup.copies.object_lock import LockKeeper
+from backup.copies.read_back import Reader
 from backup.copies.stanza_passes import StanzaCopier
-from backup.copies.status import BACKUPS, DUMPS, LOCKS, WAL, Status
+from backup.copies.status import BACKUPS, DUMPS, LOCKS, READ_BACK, WAL, Status
 from backup.copies.target import Target, own_folder
 from backup.repository import stanzas
 from backup.repository.contents import MADE
@@ -51,10 +52,12 @@ def repeat(kind: str, worker: str, run_pass: Callable[[Target], None], status: S
             time.sleep(COPY_SECONDS)
 
 
-def keep(kind: str, keep_days: int) -> None:
+def keep(kind: str, keep_days: int, daily_bytes: int) -> None:
     """Run the workers. If one of them dies, exit, so that the engine starts them all again."""
     os.environ["GOMAXPROCS"] = RCLONE_CORES
-    workers = [WAL, BACKUPS, DUMPS, LOCKS] if kind == "s3" else [WAL, BACKUPS, DUMPS]
+    workers = [WAL, BACKUPS, DUMPS, READ_BACK]
+    if kind == "s3":
+        workers.append(LOCKS)
     status = Status(COPIES / f"{kind}.json", workers)
     copier = StanzaCopier(status, keep_days)
     passes = {
@@ -62,6 +65,7 @@ def keep(kind: str, keep_days: int) -> None:
         BACKUPS: copier.copy_backups,
         DUMPS: DumpCopier(status).copy,
         LOCKS: LockKeeper(status).renew,
+        READ_BACK: Reader(status, daily_bytes).read,
     }
     threads = [
         threading.Thread(target=repeat, args=(kind, name, passes[name], status), daemon=True)
@@ -82,7 +86,8 @@ def main(arguments: list[str]) -> None:
     if kind == "s3":
         os.environ["RCLONE_CA_CERT"] = rclone.AUTHORITY
     if not arguments:
-        keep(kind, settings.getint("mirror", "keep_days"))
+        daily_bytes = settings.getint("mirror", "check_mb") * 2**20
+        keep(kind, settings.getint("mirror", "keep_days"), daily_bytes)
         return
     os.umask(0o027)
     at = float(arguments[-1]) if arguments[-1] else None

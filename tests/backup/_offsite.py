@@ -32,6 +32,11 @@ mirror.COPY_SECONDS = mirror.RETRY_SECONDS = {}
 object_lock.COPIED_PART = "5M"
 mirror.main([])
 """
+READ_BACK = """
+from backup.mirror import COPIES, READ_BACK, Reader, Status, Target, own_folder
+status = Status(COPIES / "{0}.json", {1})
+Reader(status, {2}).read(Target("{0}", own_folder(), READ_BACK))
+"""
 
 
 class Link:
@@ -111,7 +116,8 @@ class Site:
 
     def keep_deleted_files(self, days):
         """Set how long the SFTP server keeps a file that has left the copy."""
-        (self.conf / "mirror.ini").write_text(f"[mirror]\nkind = {self.kind}\nkeep_days = {days}\n")
+        text = f"[mirror]\nkind = {self.kind}\nkeep_days = {days}\ncheck_mb = 1024\n"
+        (self.conf / "mirror.ini").write_text(text)
 
     def use_account(self, name):
         """Render the product's rclone.conf for an account of the S3 server."""
@@ -233,6 +239,16 @@ class Site:
         started = time.time()
         with self.copying(pause=SECONDS):
             self.wait_for("complete", started)
+
+    def read_back(self, *, days_later, daily_bytes=2**30):
+        """Run the pass that reads the copy back, as it would once these days have passed."""
+        path = self.state / f"{self.kind}.json"
+        stored = json.loads(path.read_text())
+        worker = stored["workers"]["read_back"]
+        for field in worker.keys() & {"created", "began", "read_at"}:
+            worker[field] -= days_later * 86400
+        path.write_text(json.dumps(stored))
+        self.python(READ_BACK.format(self.kind, list(stored["workers"]), daily_bytes))
 
     def status(self):
         """Return the status as the repository reports it to the operator's commands."""

@@ -288,6 +288,78 @@ def test_damaged_copy_is_replaced_only_by_verified_files(site):
     assert (site.copied(), site.status()["suspects"]) == (before, [])
 
 
+def alter_copy(site, *names):
+    """Give these files other bytes in the copy, and the same size."""
+    for name in names:
+        site.rclone("rcat", f"{COPY}/{name}", stdin=encrypted((site.root / name).stat().st_size))
+
+
+def test_alteration_of_the_same_size_is_found_and_replaced_by_verified_files(site):
+    dump = site.add_archive("2020-01")
+    if site.kind == "s3":
+        site.server.encrypt(site.bucket)
+    site.copy()
+    record_verification(site, sound={"main": time.time()})
+    alter_copy(site, dump, BUNDLE, site.segments[0])
+
+    site.read_back(days_later=1)
+
+    assert set(site.status()["suspects"]) == {BUNDLE, site.segments[0]}
+    altered = site.copied().items() - site.local().items()
+    assert {name for name, _ in altered} == {BUNDLE, site.segments[0]}
+    record_verification(site, sound={"main": time.time()})
+    site.read_back(days_later=0)
+    assert (site.copied(), site.status()["suspects"]) == (site.local(), [])
+
+
+@only_sftp
+def test_reading_back_never_sends_what_is_damaged_in_the_repository(site):
+    dump = site.add_archive("2020-01")
+    site.copy()
+    before = site.local()
+    for name in (dump, site.segments[0]):
+        site.flip(name)
+
+    site.read_back(days_later=1)
+    record_verification(site, sound={}, wal=[site.segments[0].removeprefix("archive/main/")])
+    site.read_back(days_later=7)
+
+    assert (site.copied(), set(site.status()["suspects"])) == (before, {dump, site.segments[0]})
+
+
+@only_sftp
+def test_file_that_was_sent_damaged_is_replaced_once_the_repository_is_repaired(site):
+    site.flip(BUNDLE)
+    site.copy()
+    site.flip(BUNDLE)
+
+    site.read_back(days_later=1)
+    record_verification(site, sound={"main": time.time()})
+    site.read_back(days_later=0)
+
+    assert site.copied() == site.local()
+
+
+@only_sftp
+def test_reading_back_keeps_to_its_daily_volume_and_begins_with_the_newest_files(site):
+    older, newer = (site.add_backup(label, MEBI) for label in (SECOND, "20200115-020000F"))
+    for name, seconds in ((older, 10), (newer, 20)):
+        os.utime(site.root / name, (time.time() + seconds,) * 2)
+    site.copy()
+    alter_copy(site, older, newer)
+
+    for days in (1, 0.9):
+        site.read_back(days_later=days, daily_bytes=MEBI)
+    found = site.status()
+    assert (found["suspects"], found["read_back"]) == ([newer], 0)
+
+    for days in (0.2, 1):
+        site.read_back(days_later=days, daily_bytes=MEBI)
+    found = site.status()
+    assert found["suspects"] == [older, newer]
+    assert found["read_back"]
+
+
 def test_archive_that_1_3_0_damaged_in_the_copy_comes_from_an_earlier_state(site):
     dump = site.add_archive("2020-01")
     site.copy()

@@ -196,6 +196,7 @@ class Settings:
     backup_processes: int = variables.integer(0, 64)
     backup_copy_address: str = network_variables.server()
     backup_copy_port: int = variables.port("copie", low=1)
+    backup_copy_check_mb: int = variables.integer(1024, 999999999, MB)
     backup_s3_address: str = network_variables.server()
     backup_s3_port: int = variables.port("s3", low=1)
     backup_s3_name: str = network_variables.host_name(optional=True)

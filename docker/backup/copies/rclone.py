@@ -109,6 +109,21 @@ def listing(place: str | Path, *filters: str) -> dict[str, File]:
     return found
 
 
+def differing(folder: Path, place: str, names: Collection[str]) -> set[str]:
+    """Download these files of a place; return those that are not the same in a local folder."""
+    if not names:
+        return set()
+    options = ("--download", "--combined=-", "--skip-links", "--checkers=4", "--buffer-size=1M")
+    with selection(names) as option:
+        argv = [*COMMAND, "check", *options, option, str(folder), place]
+        done = subprocess.run(argv, capture_output=True, check=False, text=True, errors="replace")
+    # rclone also fails when it finds a difference. Each line is a sign, a space and a name.
+    signs = {line[2:]: line[0] for line in done.stdout.splitlines()}
+    if done.returncode < 0 or (done.returncode and not signs):
+        raise _failure(done.stderr)
+    return {name for name in names if signs.get(name) != "="}
+
+
 def download(place: str, folder: Path, *options: str) -> None:
     """Copy a place into a local folder, and print the progress."""
     statistics = ("--use-json-log", "--stats=2s", "--stats-log-level=ERROR")

@@ -16,6 +16,8 @@ from backup.repository.state_files import replace, stored
 
 # These are the workers. Only S3 has the last one.
 WAL, BACKUPS, DUMPS, LOCKS = "wal", "backups", "dumps", "locks"
+# This one sends nothing new, so its pace says nothing of the copy's age.
+READ_BACK = "read_back"
 # A worker that sends large files may take this long before the copy counts as late.
 SLOW_SECONDS = 2 * DAY_SECONDS
 # A list of files is cut to this length, so that the status stays within what `stored` reads.
@@ -43,10 +45,15 @@ class Status:
             errors = [one["error"] for one in self._workers.values() if one["error"]]
             summary = {
                 "date": self._date(),
-                "complete": min(one["date"] for one in self._workers.values()),
+                "complete": min(one["date"] for one in self._senders()),
+                "read_back": self._workers.get(READ_BACK, {}).get("whole", 0),
                 "error": errors[0] if errors else "",
             }
             replace(self._path, json.dumps(summary | self._lock | {"workers": self._workers}))
+
+    def of(self, worker: str) -> dict[str, Any]:
+        """Return what a worker has recorded."""
+        return dict(self._workers[worker])
 
     def record_lock(self, mode: str, days: float) -> None:
         """Record the lock that the bucket gives to a new object."""
@@ -65,13 +72,16 @@ class Status:
         self.update(worker, suspects=suspects)
         return suspects
 
+    def _senders(self) -> list[dict[str, Any]]:
+        return [one for name, one in self._workers.items() if name != READ_BACK]
+
     def _date(self) -> float:
         """Return the date of the WAL, or that of a worker that fails or is too slow."""
         lock_unknown = LOCKS in self._workers and not self._lock
         if lock_unknown or not self._workers[BACKUPS]["date"]:
             return 0
         dates: list[float] = [self._workers[WAL]["date"]]
-        for one in self._workers.values():
+        for one in self._senders():
             last = one["date"] or one["created"]
             if one["error"] or last < time.time() - SLOW_SECONDS:
                 dates.append(last)

@@ -48,6 +48,7 @@ def copy_status(told: dict[str, Any]) -> CopyStatus:
         "error": text("error"),
         "date": bounded("date"),
         "complete": bounded("complete"),
+        "read_back": bounded("read_back"),
         "days": bounded("days"),
         "lost": lost[:SHOWN_FILES],
         "lost_count": len(lost),

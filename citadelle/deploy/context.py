@@ -286,10 +286,8 @@ def _watch(topology: Topology, container: Container) -> dict[str, object]:
         for kind, rows in JOBS.items()
         for name, port, plane, seconds in rows
     ]
-    own = [c for c in certificates(topology) if c.container == container.name and c.client]
     return _watch_pair(topology, container) | {
         "jobs": jobs,
-        "files": {certificate.plane: certificate.file for certificate in own},
         "machine": topology.machine(container.node).name,
     }
 
@@ -301,11 +299,13 @@ def _alerts(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _watch_pair(topology: Topology, container: Container) -> dict[str, object]:
-    """Return the other monitoring node, and the name of the alert that always fires."""
+    """Return the other monitoring node, the client certificates, and the heartbeat's name."""
+    own = [c for c in certificates(topology) if c.container == container.name and c.client]
     peers = topology.watch_peers(container.node)
     return {
         "peers": [topology.inventory.node(peer) for peer in peers],
         "peer_addresses": {peer: topology.address(peer, "pg") for peer in peers},
+        "files": {certificate.plane: certificate.file for certificate in own},
         "heartbeat": HEARTBEAT,
     }
 

@@ -93,6 +93,7 @@ TEMPLATES = {
     Role.ALERTS: {
         "alertmanager.yml": "watch/envoi.yml.j2",
         "web.yml": "watch/reception.yml.j2",
+        "amtool.yml": "watch/amtool.yml.j2",
         "pair.yml": "watch/pair.yml.j2",
     },
     Role.TOOLS: {

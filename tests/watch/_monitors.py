@@ -44,7 +44,8 @@ perl /conf/webhook.pl > /tmp/posts &
 prometheus-node-exporter --web.listen-address=127.0.0.1:9100 --collector.disable-defaults \
   --collector.textfile --collector.textfile.directory=/tmp/metrics &
 for n in 1 2; do
-  prometheus-alertmanager --config.file=/conf/watch$n-alerts.yml --storage.path=/tmp/alerts$n \
+  NODE=watch$n ALERTS_PORT=930$n sh /conf/watch$n-send \
+    --config.file=/conf/watch$n-alerts.yml --storage.path=/tmp/alerts$n \
     --web.listen-address=127.0.0.1:930$n --cluster.listen-address=127.0.0.1:940$n \
     --cluster.peer=127.0.0.1:940$((3 - n)) --cluster.peer-timeout="$1" &
   mkdir /watch$n/data
@@ -78,12 +79,18 @@ def _shorten(mapping, *keys):
     mapping.update({key: _sooner(mapping[key]) for key in keys if key in mapping})
 
 
-def _write_start(folder, node):
-    """Copy the container's program, with this node's paths and without TLS."""
-    script = (ROOT / "docker/watch/evaluate").read_text(encoding="utf-8")
+def _program(name, node):
+    """Return a container's program, with this node's paths and without TLS."""
+    script = (ROOT / "docker/watch" / name).read_text(encoding="utf-8")
     script = script.replace("/var/lib/citadelle", f"/{node}/data").replace("https:", "http:")
-    script = script.replace("--http.config.file=/etc/citadelle/amtool.yml", "")
-    (folder / f"{node}-start").write_text(f"echo $$ > /tmp/{node}.pid\n{script}", encoding="utf-8")
+    return script.replace("--http.config.file=/etc/citadelle/amtool.yml", "")
+
+
+def _write_start(folder, node):
+    start = f"echo $$ > /tmp/{node}.pid\n{_program('evaluate', node)}"
+    (folder / f"{node}-start").write_text(start, encoding="utf-8")
+    send = _program("send", node).replace("poll_seconds=20", f"poll_seconds={20 / SPEED}")
+    (folder / f"{node}-send").write_text(send, encoding="utf-8")
 
 
 def _write(folder, node):
@@ -139,6 +146,11 @@ class Monitors:
             rm -f /$1/data/chunks_head/*; cat /dev/zero > /$1/filler || true"""
         self._sh(script, node)
         self.expect("SupervisionAveugle", [*told, "firing"], node)
+
+    def signal(self, name, *nodes):
+        """Send a signal to the Prometheus of these nodes."""
+        for node in nodes:
+            self._sh('kill -"$1" "$(cat /tmp/$2.pid)"', name, node)
 
     def free(self, node):
         """Give the room back, and wait until the node has said so."""

@@ -1,6 +1,6 @@
-"""Test that a Prometheus whose disk is full announces the end of no alert.
+"""Test that a Prometheus that is stopped, or whose disk is full, announces the end of no alert.
 
-With CITADELLE_WATCH_IMAGE, this test needs no cluster.
+With CITADELLE_WATCH_IMAGE, these tests need no cluster.
 """
 
 import time
@@ -46,5 +46,21 @@ def test_end_is_announced_only_when_the_condition_has_ended(request, tmp_path):
         monitors.free("watch1")
         stays_firing(monitors, REPEATED_SECONDS)
 
+        monitors.publish(citadelle_repository_damaged=0)
+        monitors.expect(DAMAGED, ["firing", "resolved"])
+
+
+def test_no_end_is_announced_while_no_prometheus_runs(request, tmp_path):
+    with _monitors.running(_monitors.watch_image(request), tmp_path) as monitors:
+        monitors.publish(citadelle_repository_damaged=1)
+        monitors.expect(DAMAGED, ["firing"])
+
+        monitors.signal("STOP", *_monitors.NODES)
+        stays_firing(monitors, FORGOTTEN_SECONDS)
+        monitors.expect("SupervisionAveugle", ["firing"], "watch1")
+
+        monitors.signal("CONT", "watch1")
+        monitors.expect("SupervisionAveugle", ["firing", "resolved"], "watch1")
+        stays_firing(monitors, REPEATED_SECONDS)
         monitors.publish(citadelle_repository_damaged=0)
         monitors.expect(DAMAGED, ["firing", "resolved"])

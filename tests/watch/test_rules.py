@@ -10,6 +10,7 @@ import os
 import pytest
 import yaml
 
+from citadelle.clients.prometheus import FIRING
 from citadelle.deploy import images, render
 from citadelle.model.catalog import catalog_file
 from citadelle.model.topology.roles import Role
@@ -149,7 +150,7 @@ def _test(name, step, samples, checks):
 
 
 def _scene_test(healthy, scene):
-    fired = f'count_over_time(ALERTS{{alertstate="firing"}}[{MINUTES}m])'
+    fired = f"count_over_time({FIRING}[{MINUTES}m])"
     check = (f"{MINUTES}m", fired, scene.alerts)
     return _test(scene.name, scene.step_seconds, _samples(healthy, scene), [check])
 
@@ -182,7 +183,7 @@ def test_nothing_fires_during_quiet_weeks(healthy, play):
     """A pending alert counts too, since the rules are only evaluated about once an hour."""
     step = 120
     samples = _quiet(healthy, step, QUIET_DAYS * DAY // step + 1)
-    check = (f"{QUIET_DAYS}d", f"count_over_time(ALERTS[{QUIET_DAYS}d])", ())
+    check = (f"{QUIET_DAYS}d", f'count_over_time(ALERTS{{gravite!="aucune"}}[{QUIET_DAYS}d])', ())
 
     play("62m", [_test("semaines calmes", step, samples, [check])])
 

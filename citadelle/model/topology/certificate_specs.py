@@ -201,6 +201,7 @@ def _watch(topology: Topology) -> list[CertificateSpec]:
     for node in topology.watch:
         home, loop = str(topology.address(node, "dcs")), f"loopback.{node}"
         client = watch_client(node)
+        sender = f"alerts.{node}"
         rows += [
             _server("admin", node, (node, *dns), ips, node, "admin-server"),
             _server("admin", loop, (loop,), (), f"{node}-alerts", "alerts-server"),
@@ -208,10 +209,8 @@ def _watch(topology: Topology) -> list[CertificateSpec]:
             replace(_client("dcs-client", client, "", node, "dcs-client"), ips=(home,)),
             _client("rest", client, WATCH, node, "rest-client"),
             _client("admin", client, WATCH, node, "admin-client"),
+            _client("admin", sender, sender, f"{node}-alerts", "alerts-client"),
         ]
-        if topology.watch_peers(node):
-            peer = f"alerts.{node}"
-            rows.append(_client("admin", peer, peer, f"{node}-alerts", "alerts-client"))
     return rows
 
 

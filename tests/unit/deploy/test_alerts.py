@@ -62,8 +62,7 @@ def test_every_alert_links_to_its_runbook() -> None:
 def test_no_alert_is_judged_by_a_blind_prometheus() -> None:
     """It would announce an end. Each rule needs `held`, or else `or_fail`."""
     (watcher,) = [c for c in CONTAINERS if c.role == "watch"]
-    heartbeat = {"ALERT_HEARTBEAT_ADDRESS": "192.0.2.25", "ALERT_HEARTBEAT_NAME": "collecteur"}
-    rules = render.files(factory.topology(**RECEIVERS | heartbeat), watcher, "")["alertes.yml"]
+    rules = render.files(factory.topology(**RECEIVERS), watcher, "")["alertes.yml"]
     first, *other_groups = yaml.safe_load(rules)["groups"]
     blind, *alerts = (rule for rule in first["rules"] if "alert" in rule)
 

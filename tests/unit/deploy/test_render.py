@@ -79,9 +79,8 @@ def test_comments_are_kept(name: str, file: str) -> None:
     )
     # Also ignore those that need an LDAP directory or a DBA.
     template = re.sub(r"(?s){% if [^%]*(ldap|dba)_[^%]*%}.*?{% endif %}", "", template)
-    # And those that need a second monitoring node or a heartbeat.
+    # And those that need a second monitoring node.
     template = re.sub(r"(?s){% for peer in peers %}.*?{% endfor %}", "", template)
-    template = re.sub(r"(?s){% if s.alert_heartbeat_address %}.*?{% endif %}", "", template)
     comments = [line.lstrip().startswith(COMMENT) for line in template.splitlines()]
     kept = [line.lstrip().startswith(COMMENT) for line in rendered(name, file).splitlines()]
 

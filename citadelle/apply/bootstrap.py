@@ -68,8 +68,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
             reload_files(cluster)
     if election.suspended(cluster):
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
-            start(cluster, *cluster.pg)
-            election.elect(cluster)
+            _elect(cluster)
     spare = _replace_full_primary(cluster, steps, spare)
     with steps.step("PostgreSQL : primaire"):
         _start_postgres(cluster, ran, spare)
@@ -99,6 +98,16 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     disk_moves.clean_up(cluster)
     _report_problems(cluster, refused)
     return steps
+
+
+def _elect(cluster: Cluster) -> None:
+    """Promote the most advanced node. If quarantines leave it alone, it commits alone."""
+    candidates = election.candidates(cluster)
+    start(cluster, *candidates)
+    election.elect(cluster)
+    if len(candidates) == 1 and len(cluster.pg) > 1:
+        readiness.wait_primary(cluster)
+        dynamic_config.suspend_strict(cluster)
 
 
 def _replace_full_primary(cluster: Cluster, steps: Steps, spare: Collection[str]) -> set[str]:

@@ -40,8 +40,9 @@ LEADER_STATE_KEYS = (
 )
 
 # A QUARANTINE key holds the node that `invoke failover` promoted, or tells that a restore is doing
-# or has done without this one, or that its site was lost.
+# or has done without this one, that its site was lost, or that its WAL has diverged.
 RESTORING, RESTORED, SITE_LOST = "restoring ", "restored", "site-lost"
+DIVERGED = "diverged"
 
 
 @dataclass(frozen=True)

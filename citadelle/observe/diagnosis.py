@@ -18,7 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
-from citadelle.clients.etcd import RESTORED, RESTORING, SITE_LOST, Keys, Member
+from citadelle.clients.etcd import DIVERGED, RESTORED, RESTORING, SITE_LOST, Keys, Member
 from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
 from citadelle.model.problem import Problem, ProblemKind
@@ -294,8 +294,9 @@ def quarantined(topology: Topology, keys: Keys) -> Iterator[Problem]:
                 "garde une copie de ses écritures non répliquées, puis le remet en service"
             )
         else:
+            since = "la perte d'etcd" if reason == DIVERGED else "« invoke failover »"
             text = (
-                f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
+                f"{node} est en quarantaine depuis {since} : il peut avoir des "
                 f"écritures que le primaire n'a pas (docs/depannage.md). « invoke node.rebuild "
                 f"{node} » les efface et le remet en service"
             )

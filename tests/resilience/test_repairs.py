@@ -78,7 +78,7 @@ def test_etcd_members_rebuilt(scene):
 
 
 def test_forced_promotion(scene):
-    """Row 2 comes from the archive. Row 3 is lost, but stays on the old primary until rebuilt."""
+    """Row 2 comes from the archive. Row 3 stays on the old primary, even if etcd is then lost."""
     assert "tient le verrou" in scene.task("failover", "--plan", code=2)
     write_without_replicas(scene)
     backups.flush(scene.cluster)
@@ -102,6 +102,9 @@ def test_forced_promotion(scene):
     containers.revive(scene)
     until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
     assert data_volumes.run_on_node(scene.cluster, scene.primary, digest) == before
+    assert "perte d'etcd" in scene.task("etcd.repair", "--reset", "--yes", code=2)
+    assert data_volumes.run_on_node(scene.cluster, scene.primary, digest) == before
+    assert scene.rows() == [1, 2]
     assert "seule copie" in scene.task("node.rebuild", scene.primary, "--yes")
     scene.wait_healthy()
     if scene.status()["leader"] == scene.remote:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import yaml
 
+from citadelle.apply.nodes import divergence
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_advancing
@@ -54,7 +55,7 @@ def identifiers(cluster: Cluster) -> dict[str, str]:
 def suspend(cluster: Cluster) -> None:
     """If PostgreSQL data exist, seed a blank etcd so that Patroni promotes no node.
 
-    This must run before Patroni can log in to etcd.
+    The quarantines are found again from the data. This must run before Patroni can log in to etcd.
     """
     client = etcd.Etcd(cluster)
     done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
@@ -64,11 +65,19 @@ def suspend(cluster: Cluster) -> None:
     if not system_identifiers:
         return
     shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
+    identifier = statistics.mode(system_identifiers.values())
     values = {
         "config": json.dumps(shared),
         "sync": json.dumps({"leader": NOBODY}),
-        "initialize": statistics.mode(system_identifiers.values()),
+        "initialize": identifier,
     }
+    readers = {
+        node: divergence.on_volumes(cluster.topology, node)
+        for node in system_identifiers
+        if system_identifiers[node] == identifier
+    }
+    for node in divergence.diverged(readers, lambda: _stray_timelines(cluster)):
+        values[QUARANTINE + node] = etcd.DIVERGED
     etcd.write_keys(client, etcd.Keys(), values)
 
 
@@ -77,12 +86,19 @@ def suspended(cluster: Cluster) -> bool:
     return etcd.read_keys(cluster).complete == [NOBODY]
 
 
+def candidates(cluster: Cluster) -> list[str]:
+    """Return the nodes that are not in quarantine."""
+    held = etcd.read_keys(cluster).below(QUARANTINE)
+    return [node for node in cluster.pg if node not in held]
+
+
 def elect(cluster: Cluster) -> None:
     """Appoint the most advanced node; raise CitadelleError if a node's position is unknown."""
     advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
     if empty := sorted({*cluster.pg} - {*identifiers(cluster)}):
         raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
-    found = positions(cluster, cluster.pg, f"« invoke up » attend encore ce nœud ; {advice}")
+    nodes = candidates(cluster)
+    found = positions(cluster, nodes, f"« invoke up » attend encore ce nœud ; {advice}")
     found = without_stray_timelines(cluster, found)
     node = most_advanced(cluster.topology, found)
     if found[node] < max(found.values()):
@@ -123,9 +139,13 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
 
 def without_stray_timelines(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:
     """Leave out the nodes that were promoted without the lock, unless there are no others."""
-    known = timelines.observe(cluster.topology)
-    strays = known.strays if known else {}
+    strays = _stray_timelines(cluster)
     return {node: end for node, end in found.items() if end.timeline not in strays} or found
+
+
+def _stray_timelines(cluster: Cluster) -> set[int]:
+    known = timelines.observe(cluster.topology)
+    return set(known.strays) if known else set()
 
 
 def archived_timeline(cluster: Cluster) -> int:

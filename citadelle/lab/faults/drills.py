@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from citadelle.apply.nodes import divergence
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console
@@ -94,11 +95,11 @@ def _stop_preferred(context: FaultContext) -> None:
     containers.kill(context, *(name for name in preferred if name != primary))
     if primary in preferred:
         containers.stop(context, primary)
-    control = standby.control_data(standby.on_data(cluster, primary))
+    control = divergence.control_data(standby.on_data(cluster, primary))
     # Without etcd, Patroni may have had time to restart it as a replica.
     is_clean = control["Database cluster state"] in ("shut down", "shut down in recovery")
-    checkpoint = standby.lsn(control["Latest checkpoint location"])
-    replayed = standby.lsn(control["Minimum recovery ending location"])
+    checkpoint = divergence.lsn(control["Latest checkpoint location"])
+    replayed = divergence.lsn(control["Minimum recovery ending location"])
     # A stopped replica, which Patroni has left without etcd, is read from its files.
     received = assessment.read_candidate(cluster, node).received.received or 0
     if not is_clean or received <= checkpoint or received < replayed:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 
+from citadelle.apply.nodes import divergence
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
@@ -37,14 +38,8 @@ REPORT_SECONDS = 10
 HISTORY = """
 SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history');
 """
-FORK = re.compile(r"^(\d+)\t([0-9A-F]+/[0-9A-F]+)", re.MULTILINE)
 # The last timeline of which a node has a history, whatever its last checkpoint says.
 LAST_HISTORY = f"find {PGDATA}/pg_wal/ -maxdepth 1 -name '*.history' -size +0 -printf '%f\\n'"
-# An end of WAL is an error for pg_waldump, so only its output counts.
-FIRST_COMMIT = (
-    f'pg_waldump --path={PGDATA}/pg_wal --timeline="$1" --start="$2" --rmgr=Transaction 2>&1 '
-    "| grep -m 1 -o -E 'desc: (COMMIT|PREPARE)|could not (find|open) file|could not locate' || :"
-)
 
 
 @dataclass(frozen=True)
@@ -81,7 +76,7 @@ def with_lost_commits(cluster: Cluster, nodes: list[str]) -> list[str]:
     """Return the stopped nodes that have commits which the primary lacks, or may have some."""
     leader = Patroni(cluster).require_leader()
     history = postgres.run_sql(cluster.topology, leader, HISTORY)
-    forks = {int(timeline): position for timeline, position in FORK.findall(history)}
+    forks = divergence.forks(history)
     current = int(Patroni(cluster).state(leader).get("timeline") or 0)
     found = [one for node in nodes for one in _branch(cluster, node, forks, current)]
     # A standby has nothing that the primary of its timeline lacks.
@@ -95,18 +90,13 @@ def _branch(
     if not data_volumes.run_on_node(cluster, node, data_volumes.VERSION).strip():
         return
     reader = standby.on_data(cluster, node)
-    control = standby.control_data(reader)
+    control = divergence.control_data(reader)
     histories = [int(name[:8], 16) for name in reader.run("sh", "-c", LAST_HISTORY).split()]
     timeline = max([int(control["Latest checkpoint's TimeLineID"]), *histories])
     if timeline == current:
         return
-    if fork := forks.get(timeline):
-        arguments = ("sh", str(timeline), fork)
-        seen = reader.run("sh", "-c", FIRST_COMMIT, *arguments, seconds=data_volumes.SECONDS)
-        # The WAL that follows the fork is also missing on a node that has never reached it.
-        passed_fork = standby.lsn(control["Latest checkpoint location"]) > standby.lsn(fork)
-        if not (seen.startswith("desc:") or (seen and passed_fork)):
-            return
+    if not divergence.has_commits_after(reader, control, timeline, forks.get(timeline)):
+        return
     was_primary = "recovery" not in control["Database cluster state"]
     yield Branch(node, timeline, was_primary)
 

@@ -14,7 +14,7 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
-from citadelle.apply.nodes import election
+from citadelle.apply.nodes import divergence, election
 from citadelle.apply.nodes.election import ANSWER_SECONDS, STALLED_SECONDS, Position
 from citadelle.backup import timelines
 from citadelle.base import shell
@@ -158,34 +158,22 @@ def on_data(cluster: Cluster, node: str, *, read_only: bool = True) -> Confined:
     return Confined(image, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"})
 
 
-def lsn(position: str) -> int:
-    """Return a position in the WAL as a number."""
-    high, low = position.split("/")
-    return int(high, 16) << 32 | int(low, 16)
-
-
-def control_data(reader: Confined) -> dict[str, str]:
-    """Return what pg_controldata says in a container of `on_data`."""
-    rows = (line.partition(":") for line in reader.run("pg_controldata", PGDATA).splitlines())
-    return {name: value.strip() for name, _, value in rows}
-
-
 def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
     """Read a stopped replica's timeline and positions; CitadelleError if it is not a replica."""
     reader = on_data(cluster, node)
-    control = control_data(reader)
+    control = divergence.control_data(reader)
     state = control.get("Database cluster state")
     if state not in ("shut down in recovery", "in archive recovery"):
         raise CitadelleError(f"ses données ne sont pas celles d'un réplica ({state})")
     if control["Backup start location"] != "0/0":
         raise CitadelleError("sa copie du primaire n'était pas finie")
     first = int(control["Latest checkpoint's TimeLineID"])
-    timeline = max(first, int(control["Min recovery ending loc's timeline"]))
+    timeline = divergence.reached_timeline(control)
     replayed = control["Minimum recovery ending location"]
     start = control["Latest checkpoint's REDO location"] if timeline == first else replayed
     output = reader.run("sh", "-c", READ_WAL_END, "sh", str(timeline), start, seconds=READ_SECONDS)
     reached = re.findall(rf"(?:record at|length at|lsn:) {LSN}", output)
-    ends = [lsn(position) for position in (replayed, *reached)]
+    ends = [divergence.lsn(position) for position in (replayed, *reached)]
     # The replica has every commit made before its last checkpoint began.
     moment = datetime.strptime(control["Time of latest checkpoint"], "%c").replace(tzinfo=UTC)
     if commit := re.search(r"COMMIT (\S+ \S+) UTC", output):

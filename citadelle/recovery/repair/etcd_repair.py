@@ -17,7 +17,7 @@ from citadelle.databases import declared, state
 from citadelle.deploy import compose, containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis, operations
+from citadelle.observe import operations
 
 # These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
 KNOWN_KEYS = frozenset(
@@ -98,7 +98,6 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
     found, silent = containers.observe(cluster)
     if silent:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
-    _refuse_quarantined(cluster)
     if not force:
         _refuse_other_files(cluster)
     confirmed()
@@ -112,23 +111,6 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
     return bootstrap.up(cluster)
-
-
-def _refuse_quarantined(cluster: Cluster) -> None:
-    """Refuse a reset while a node is in quarantine, which only etcd records."""
-    try:
-        quarantined = [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]
-    except CitadelleError:  # an unreadable etcd may be the reason for the reset
-        warn(
-            "etcd est illisible : il n'a pas été possible de vérifier qu'aucun nœud n'est en "
-            "quarantaine. Un tel nœud subirait pg_rewind, et perdrait les écritures qu'il est seul "
-            "à avoir."
-        )
-        return
-    if quarantined:
-        raise CitadelleError(
-            f"{quarantined[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord."
-        )
 
 
 def _refuse_other_files(cluster: Cluster) -> None:

@@ -47,17 +47,6 @@ def test_restore_is_silent_when_no_node_has_unarchived_wal(certified_cluster, mo
 
 
 @pytest.mark.parametrize("answers", [True, False])
-def test_reset_warns_only_if_the_quarantine_is_unknown(
-    certified_cluster, monkeypatch, capsys, answers
-):
-    monkeypatch.setattr(etcd, "read_keys", Mock(return_value=etcd.Keys()) if answers else silent)
-
-    etcd_repair._refuse_quarantined(certified_cluster)
-
-    assert (UNCHECKED in capsys.readouterr().out) != answers
-
-
-@pytest.mark.parametrize("answers", [True, False])
 def test_reset_warns_only_if_no_node_shows_its_databases(
     certified_cluster, monkeypatch, capsys, answers
 ):

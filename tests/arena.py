@@ -7,7 +7,8 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import bootstrap
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.lab import sandbox

@@ -6,18 +6,19 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NoReturn
 
 from citadelle import pki
-from citadelle.apply import (
-    applied,
+from citadelle.apply.checks import first_start, refusals, version_check
+from citadelle.apply.components import (
     dynamic_config,
-    first_start,
+    etcd_member,
+    etcd_version,
     network_changes,
     readiness,
     reload,
-    version_check,
 )
-from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
-from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_version
+from citadelle.apply.degraded import missed_restore, withdrawn_access
+from citadelle.apply.nodes import disk_moves, election
 from citadelle.apply.plan import diff, planner
+from citadelle.apply.record import applied
 from citadelle.backup import backups, keys
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from citadelle.apply import (
-    bootstrap,
+from citadelle.apply import bootstrap
+from citadelle.apply.components import (
     dynamic_config,
     readiness,
     reload,
@@ -13,8 +13,7 @@ from citadelle.apply import (
     withdrawn_sessions,
 )
 from citadelle.apply.degraded import withdrawn_access
-from citadelle.apply.maintenance import node_maintenance
-from citadelle.apply.nodes import node_restart
+from citadelle.apply.nodes import node_maintenance, node_restart
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action, Kind

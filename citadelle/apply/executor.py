@@ -19,27 +19,19 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import (
-    applied,
-    bootstrap,
-    dispatch,
-    finishing,
-    ldap_check,
-    libraries,
-    plan_checks,
-    readiness,
-    rounds,
-)
-from citadelle.apply.degraded import access_changes, refusals, withdrawn_access
+from citadelle.apply import bootstrap, dispatch, finishing, rounds
+from citadelle.apply.checks import ldap_check, libraries, plan_checks, refusals
+from citadelle.apply.components import readiness
+from citadelle.apply.degraded import access_changes, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
-from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.plan import diff, planner, reindexing, wal_room
+from citadelle.apply.plan import diff, maintenance_plan, planner, reindexing, wal_room
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.record import applied
+from citadelle.apply.state import unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn

@@ -5,19 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from citadelle.apply import (
-    applied,
-    readiness,
-    withdrawn_sessions,
-)
+from citadelle.apply.components import etcd_member, readiness, withdrawn_sessions
 from citadelle.apply.degraded import access_changes
-from citadelle.apply.maintenance import maintenance
-from citadelle.apply.nodes import disk_moves, etcd_member
+from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING
+from citadelle.apply.procedures import maintenance
+from citadelle.apply.record import applied
 from citadelle.backup import backups
 from citadelle.base.progress import console, plain
 from citadelle.clients import etcd_users

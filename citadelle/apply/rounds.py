@@ -5,12 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from citadelle.apply import (
-    applied,
-    bootstrap,
-    dispatch,
-    libraries,
-)
+from citadelle.apply import bootstrap, dispatch
+from citadelle.apply.checks import libraries
 from citadelle.apply.degraded import access_changes
 from citadelle.apply.nodes import disk_moves, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -18,6 +14,7 @@ from citadelle.apply.plan import rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
+from citadelle.apply.record import applied
 from citadelle.base import files
 from citadelle.databases import extensions
 from citadelle.deploy import compose, images, reloadable, validate

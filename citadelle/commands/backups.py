@@ -315,7 +315,7 @@ def vault_import(_c: Context, file: str) -> None:
 
     Refusé, sans rien écrire, si .env ou des certificats différents sont déjà là.
     """
-    from citadelle.apply import applied
+    from citadelle.apply.record import applied
     from citadelle.backup import vault
     from citadelle.model.env import keyring
 

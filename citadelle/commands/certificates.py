@@ -61,8 +61,9 @@ def certs_renew(_c: Context) -> None:
     Rien d'autre n'est appliqué ; chaque port est vérifié par une poignée de main TLS.
     """
     from citadelle import pki
-    from citadelle.apply import applied, executor
+    from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.record import applied
 
     with handle_errors("la même commande reprend où elle en était"), cluster_lock("certs.renew"):
         cluster = available_cluster()

@@ -81,7 +81,7 @@ def start(_c: Context) -> None:
     Après un redémarrage de la machine ; rien d'autre ne change, et ce que quelqu'un a arrêté le
     reste : code 1 alors. Inutile après « invoke machines.prepare ».
     """
-    from citadelle.apply import restart_stopped
+    from citadelle.apply.procedures import restart_stopped
 
     with handle_errors(), cluster_lock("start"):
         if left := restart_stopped.start(current_cluster(), Steps()):
@@ -92,7 +92,7 @@ def start(_c: Context) -> None:
 @task(help=YES)
 def down(_c: Context, yes: bool = False) -> None:
     """Arrêter le cluster ; les données restent."""
-    from citadelle.apply import teardown
+    from citadelle.apply.components import teardown
 
     with handle_errors(), cluster_lock("down"):
         cluster = current_cluster()
@@ -111,7 +111,8 @@ def down(_c: Context, yes: bool = False) -> None:
 def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") -> None:
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
     from citadelle import pki
-    from citadelle.apply import applied, teardown
+    from citadelle.apply.components import teardown
+    from citadelle.apply.record import applied
     from citadelle.observe.operations import dr_state, upgrade_state
 
     with handle_errors(), cluster_lock("destroy"):
@@ -248,8 +249,8 @@ def _watch(cluster: Cluster) -> None:
 )
 def restart(_c: Context, node: str, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Redémarrer un nœud et attendre qu'il serve de nouveau."""
-    from citadelle.apply import restart as restart_
-    from citadelle.apply.switchover import unlogged
+    from citadelle.apply.procedures import restart as restart_
+    from citadelle.apply.state import unlogged
 
     with handle_errors(), cluster_lock("restart"):
         cluster = available_cluster()
@@ -280,7 +281,7 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
     Retirez d'abord sa ligne de machines.yml. Refusé tant que quelque chose dépend de lui.
     """
     from citadelle.apply import bootstrap
-    from citadelle.apply.nodes import leave
+    from citadelle.apply.procedures import leave
 
     def confirmed() -> None:
         if not yes:
@@ -296,7 +297,7 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})
 def render(_c: Context, node: str = "", file: str = "") -> None:
     """Montrer ce qu'un conteneur lira, secrets masqués."""
-    from citadelle.apply import applied
+    from citadelle.apply.record import applied
     from citadelle.observe import show
 
     with handle_errors():

@@ -10,7 +10,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
+from citadelle.apply.switchover.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
@@ -131,9 +131,9 @@ def machines_drain(
 
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
-    from citadelle.apply.maintenance import maintenance, other_clusters
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
+    from citadelle.apply.procedures import maintenance, other_clusters
     from citadelle.observe.operations import maintenance_state
 
     with handle_errors(AGAIN):
@@ -172,8 +172,8 @@ def machines_resume(_c: Context, machine: str = "") -> None:
 
     Code 0 : le cluster est sain, la machine suivante peut être vidée.
     """
-    from citadelle.apply.maintenance import maintenance
     from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.procedures import maintenance
     from citadelle.observe import status
     from citadelle.observe.operations import maintenance_state
 
@@ -216,8 +216,8 @@ def machines_reboot(
 
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """
-    from citadelle.apply.maintenance import maintenance, other_clusters
     from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.procedures import maintenance, other_clusters
     from citadelle.clients import ssh
 
     with handle_errors(AGAIN):

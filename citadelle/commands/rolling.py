@@ -12,7 +12,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
+from citadelle.apply.switchover.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
@@ -103,8 +103,8 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
 
 
 def _history(cluster: Cluster, *, as_json: bool) -> None:
-    from citadelle.apply import applied
     from citadelle.apply.plan.actions import Change
+    from citadelle.apply.record import applied
 
     entries = record.history if (record := applied.read(cluster)) else []
     if as_json:
@@ -197,8 +197,11 @@ def up(
     annoncée, et confirmée sur un terminal ; un accès retiré demande --yes à un script.
     """
     from citadelle import pki
-    from citadelle.apply import applied, backup_key, bootstrap, executor, revert, teardown
+    from citadelle.apply import bootstrap, executor
+    from citadelle.apply.components import teardown
     from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.procedures import backup_key, revert
+    from citadelle.apply.record import applied
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
     from citadelle.model.drift import Repair
@@ -263,7 +266,8 @@ def switchover(
     la bascule. Les sessions directes vers le primaire sont coupées.
     Exemple : invoke switchover --to pg2 --terminate-after 60
     """
-    from citadelle.apply.switchover import drain, unlogged
+    from citadelle.apply.state import unlogged
+    from citadelle.apply.switchover import drain
     from citadelle.apply.switchover import switchover as switchover_
     from citadelle.observe import probe
 
@@ -371,8 +375,8 @@ def update(
     nœud, comme « invoke roll ». Sans Internet, prend celles d'un bundle plus récent.
     """
     from citadelle import pki
-    from citadelle.apply import update as update_
     from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.procedures import update as update_
     from citadelle.clients import engine
 
     if json and not check:

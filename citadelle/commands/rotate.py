@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
+from citadelle.apply.switchover.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, table, warn
 from citadelle.commands.options import IntOption
@@ -60,10 +60,10 @@ def rotate(
 
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """
-    from citadelle.apply import rotation
-    from citadelle.apply.backup_key import rotate as rotate_backup_key
     from citadelle.apply.nodes.node_restart import OperationContext
-    from citadelle.apply.rotation import EXTERNAL_PLANES
+    from citadelle.apply.procedures import rotation
+    from citadelle.apply.procedures.backup_key import rotate as rotate_backup_key
+    from citadelle.apply.procedures.rotation import EXTERNAL_PLANES
     from citadelle.observe import absence, operations
 
     changes = any((authority, passwords, certificates, all, backup_key, departure))
@@ -113,7 +113,7 @@ def rotate(
 
 def _depart(cluster: Cluster, work: OperationContext) -> None:
     """Replace what needs nobody outside, then print what is left to people."""
-    from citadelle.apply import departure
+    from citadelle.apply.procedures import departure
 
     departure.run(cluster, work)
     console.print(
@@ -129,7 +129,7 @@ def _depart(cluster: Cluster, work: OperationContext) -> None:
 
 def _planes(named: list[str]) -> list[str]:
     """Expand --authority into planes (trust domains); raise CitadelleError for an unknown one."""
-    from citadelle.apply.rotation import INTERNAL_PLANES
+    from citadelle.apply.procedures.rotation import INTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
 
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
@@ -144,7 +144,7 @@ def _planes(named: list[str]) -> list[str]:
 def _show(cluster: Cluster) -> None:
     """Print each authority's rotation stage, and the CA files to distribute before the next."""
     from citadelle import pki
-    from citadelle.apply.rotation import EXTERNAL_PLANES
+    from citadelle.apply.procedures.rotation import EXTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
     from citadelle.pki import ca_rotation
     from citadelle.pki.ca_rotation import Stage

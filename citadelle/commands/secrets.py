@@ -69,7 +69,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
     CITADELLE_IDENTITY nomme votre clé privée. Sans option, dans un dossier déjà chiffré : chiffrer
     ce qui a été ajouté en clair. Exemple : invoke secrets.encrypt --recipient ~/.ssh/id_ed25519.pub
     """
-    from citadelle.apply import applied
+    from citadelle.apply.record import applied
     from citadelle.model.env import encryption, identity, keyring, repository
     from citadelle.model.env.keyring import Form
 
@@ -187,7 +187,7 @@ def secrets_remove(_c: Context, recipient: str) -> None:
 
     Les valeurs ne changent pas : « invoke rotate --departure » les remplace ensuite.
     """
-    from citadelle.apply import departure
+    from citadelle.apply.procedures import departure
     from citadelle.model.env import encryption
 
     with handle_errors(RESUME), cluster_lock("secrets.remove"):

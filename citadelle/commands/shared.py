@@ -111,7 +111,7 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
     log_file.keep(home())
     with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
         if not needs.any_version:
-            from citadelle.apply import applied
+            from citadelle.apply.record import applied
 
             applied.refuse_older_tool(home())
         # A vault's files are compared, byte for byte, with those that the folder already has.
@@ -171,7 +171,7 @@ def _shared_home(*, local: bool) -> Iterator[None]:
     from citadelle.model.env import encryption, keyring, repository
 
     if keyring.exists(home()) and not local:
-        from citadelle.apply import applied
+        from citadelle.apply.record import applied
 
         applied.follow_pull(home())
     try:

@@ -16,7 +16,8 @@ from pathlib import Path
 from dotenv import dotenv_values
 
 from citadelle import pki
-from citadelle.apply import applied, teardown
+from citadelle.apply.components import teardown
+from citadelle.apply.record import applied
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn

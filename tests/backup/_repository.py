@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply.components import teardown
 from citadelle.backup import backups
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, pgbackrest

@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import bootstrap, teardown
+from citadelle.apply import bootstrap
+from citadelle.apply.components import teardown
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.backup import backups, repository
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, pgbackrest, postgres

@@ -7,7 +7,8 @@ import psycopg
 import pyrage
 import pytest
 
-from citadelle.apply import bootstrap, teardown
+from citadelle.apply import bootstrap
+from citadelle.apply.components import teardown
 from citadelle.clients import connect, engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni

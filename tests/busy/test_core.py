@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from citadelle.apply import reload
+from citadelle.apply.components import reload
 from citadelle.apply.plan import planner
 from citadelle.backup import repository
 from citadelle.clients import connect

@@ -10,9 +10,9 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle import pki
-from citadelle.apply import rotation
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
+from citadelle.apply.procedures import rotation
 from citadelle.apply.switchover import pause
 from citadelle.clients import etcd_users
 from citadelle.clients.etcd import Etcd, EtcdError

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.clients import pgbouncer
 from citadelle.deploy import delivery, images
 from citadelle.lab.load.load_plan import LoadPlan

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from citadelle.apply import dynamic_config, readiness
+from citadelle.apply.components import dynamic_config, readiness
 from citadelle.audit.controls import replication, roles
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.state import unlogged
 from citadelle.audit import reads
 from citadelle.audit.controls import roles
 from citadelle.base.errors import CitadelleError

@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply.nodes import etcd_version
+from citadelle.apply.components import etcd_version
 from citadelle.deploy import compose
 from citadelle.observe import etcd_checks
 from tests.target import ETCD

@@ -15,7 +15,8 @@ import psycopg
 import pytest
 
 from citadelle import pki
-from citadelle.apply import backup_key, bootstrap, departure, rotation
+from citadelle.apply import bootstrap
+from citadelle.apply.procedures import backup_key, departure, rotation
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.backup import backups, keys, repository, vault

@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply.components import teardown
 from citadelle.base.workspace import Home
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster

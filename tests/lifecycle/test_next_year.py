@@ -7,7 +7,7 @@ DEBIAN_MIRROR.
 import pytest
 
 from citadelle.airgap import sbom
-from citadelle.apply import update
+from citadelle.apply.procedures import update
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
 
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.deploy.images import image_build

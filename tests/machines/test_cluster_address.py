@@ -18,8 +18,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import reload
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member, reload
 from citadelle.audit.controls.containers import VIP_CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.base.waiting import wait_until

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni

@@ -9,7 +9,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle import pki
-from citadelle.apply.nodes import etcd_member, join
+from citadelle.apply.components import etcd_member
+from citadelle.apply.nodes import join
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import psycopg
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres

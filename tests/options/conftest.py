@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply.components import teardown
 from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.lab import sandbox

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.backup import backups
 from citadelle.base.pages import REPORTS
 from citadelle.clients import postgres

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, haproxy, postgres
 from citadelle.lab.faults import containers

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import READ_ONLY, Routing

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import readiness
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.base.progress import Steps
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from tests.operator import invoke

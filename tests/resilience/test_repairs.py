@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, etcd

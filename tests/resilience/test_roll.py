@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from citadelle.apply import bootstrap, readiness
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni

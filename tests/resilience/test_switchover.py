@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.apply.switchover import resume_timer
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT

@@ -14,8 +14,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import readiness
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until

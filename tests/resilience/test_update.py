@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.apply import bootstrap, teardown
+from citadelle.apply import bootstrap
+from citadelle.apply.components import teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import containers, images

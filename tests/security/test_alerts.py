@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.lab.wire import receivers

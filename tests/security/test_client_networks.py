@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.apply.plan import engine_limits
 from citadelle.backup import backups
 from citadelle.base.waiting import wait_until

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.audit.controls import containers
 from citadelle.audit.reads import fresh
 from citadelle.backup import repository

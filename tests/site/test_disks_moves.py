@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply.components import teardown
 from citadelle.apply.nodes import disk_moves
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps

@@ -14,7 +14,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import bootstrap
+from citadelle.apply.components import readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
 from citadelle.base.waiting import wait_until

@@ -3,7 +3,7 @@
 import pytest
 from psycopg_pool import ConnectionPool
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.clients import connect

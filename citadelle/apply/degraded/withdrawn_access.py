@@ -12,8 +12,8 @@ import math
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply.degraded import hba_rules
-from citadelle.apply.degraded.hba_rules import Rule
+from citadelle.apply.state import hba_rules
+from citadelle.apply.state.hba_rules import Rule
 from citadelle.base import files
 from citadelle.base.progress import printable, warn
 from citadelle.clients.oneoff import prune_guard, volume_files

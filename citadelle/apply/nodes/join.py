@@ -9,8 +9,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from citadelle.apply import applied, bootstrap, readiness
-from citadelle.apply.nodes import admission, election, etcd_member
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.nodes import admission, election
+from citadelle.apply.record import applied
 from citadelle.backup import backups
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

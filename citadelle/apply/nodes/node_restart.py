@@ -16,13 +16,15 @@ from functools import partial
 
 import httpx
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import bootstrap
 from citadelle.apply.bootstrap import STOP_SECONDS
-from citadelle.apply.defaults import DRAIN_SECONDS
+from citadelle.apply.components import readiness
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import serving
-from citadelle.apply.switchover import drain, pause, switchover, unlogged
+from citadelle.apply.state import unlogged
+from citadelle.apply.switchover import drain, pause, switchover
+from citadelle.apply.switchover.defaults import DRAIN_SECONDS
 from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.base.call_log import ignoring

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from citadelle.apply import withdrawn_sessions
-from citadelle.apply.degraded import hba_rules, withdrawn_access
+from citadelle.apply.components import withdrawn_sessions
+from citadelle.apply.components.withdrawn_sessions import Session, Snapshot
+from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.plan import losses
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.losses import Comparison, Loss, Rules
 from citadelle.apply.plan.planner import Plan
-from citadelle.apply.withdrawn_sessions import Session, Snapshot
+from citadelle.apply.state import hba_rules
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbouncer

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from citadelle.apply import dynamic_config
+from citadelle.apply.components import dynamic_config
 from citadelle.apply.plan import parameters, rollout
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
-from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
+from citadelle.apply.state.observed import Observed
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.drift import Repair

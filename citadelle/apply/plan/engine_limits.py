@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from citadelle.apply.plan.desired import Desired
-from citadelle.apply.plan.observed import Observed
+from citadelle.apply.state.observed import Observed
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine

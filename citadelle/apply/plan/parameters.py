@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from citadelle.apply.plan.actions import Change
 from citadelle.apply.plan.desired import Desired
-from citadelle.apply.plan.observed import Server
+from citadelle.apply.state.observed import Server
 from citadelle.model.settings import preload
 
 # A standby may not have a lower value than its primary (PostgreSQL manual, 26.4.3).

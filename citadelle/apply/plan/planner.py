@@ -8,14 +8,14 @@ from dataclasses import dataclass, replace
 
 from jinja2 import UndefinedError
 
-from citadelle.apply import applied
-from citadelle.apply.plan import desired, observed
+from citadelle.apply.plan import desired
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.diff import plan
-from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.record import applied
+from citadelle.apply.state import observed, unlogged
+from citadelle.apply.state.observed import Observed
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from citadelle.apply.plan import parameters
 from citadelle.apply.plan.actions import Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
-from citadelle.apply.plan.observed import Observed
+from citadelle.apply.state.observed import Observed
 from citadelle.clients.patroni import PatroniRole
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.images import stage_of, tag_of

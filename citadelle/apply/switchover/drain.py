@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, Protocol, TypeVar
 
-from citadelle.apply.defaults import WAIT_SECONDS
+from citadelle.apply.switchover.defaults import WAIT_SECONDS
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration

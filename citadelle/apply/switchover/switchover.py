@@ -23,8 +23,9 @@ from itertools import count
 
 import httpx
 
-from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import candidate, pause, unlogged
+from citadelle.apply.components import etcd_member
+from citadelle.apply.state import unlogged
+from citadelle.apply.switchover import candidate, pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
 from citadelle.base import progress

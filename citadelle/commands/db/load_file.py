@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from citadelle.apply import applied
 from citadelle.apply.plan import planner
+from citadelle.apply.record import applied
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS

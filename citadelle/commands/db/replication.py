@@ -158,9 +158,10 @@ def declare_settings(
     cluster: Cluster, name: str, of_database: Mapping[str, str], of_owner: Mapping[str, str]
 ) -> Cluster:
     """Add the source's settings to databases.yml, for a database and its owner, and apply them."""
-    from citadelle.apply import applied, executor
+    from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
+    from citadelle.apply.record import applied
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared, state
     from citadelle.model import catalog_edit

@@ -49,7 +49,8 @@ def db_role(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
 
 
 def _drop(cluster: Cluster, removal: Removal, *, ask: bool) -> None:
-    from citadelle.apply import executor, withdrawn_sessions
+    from citadelle.apply import executor
+    from citadelle.apply.components import withdrawn_sessions
     from citadelle.apply.degraded import withdrawn_access
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from citadelle.apply import applied
 from citadelle.apply.plan import planner
+from citadelle.apply.record import applied
 from citadelle.base import log_file, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.redaction import HIDDEN, headline, own_words

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.state import unlogged
 from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain

@@ -16,7 +16,8 @@ from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
-from citadelle.apply import executor, readiness
+from citadelle.apply import executor
+from citadelle.apply.components import readiness
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.backup import backups

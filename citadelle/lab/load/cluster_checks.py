@@ -9,7 +9,7 @@ from uuid import UUID
 
 import psycopg
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size

@@ -17,7 +17,7 @@ import httpx
 import psycopg
 from psycopg import sql
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.backup import backups
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from citadelle.apply import applied
+from citadelle.apply.record import applied
 from citadelle.backup import repository
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from citadelle.apply import applied, bootstrap
+from citadelle.apply import bootstrap
 from citadelle.apply.degraded import withdrawn_access
+from citadelle.apply.record import applied
 from citadelle.base.progress import Steps, warn
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery, disk_checks, images

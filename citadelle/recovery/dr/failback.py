@@ -13,10 +13,12 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import bootstrap, readiness, restart_stopped
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.apply.degraded import missed_restore
-from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import switchover, unlogged
+from citadelle.apply.procedures import restart_stopped
+from citadelle.apply.state import unlogged
+from citadelle.apply.switchover import switchover
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console

@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 import httpx
 import psycopg
 
-from citadelle.apply import dynamic_config
+from citadelle.apply.components import dynamic_config
 from citadelle.apply.nodes import election
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

@@ -5,8 +5,9 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 
-from citadelle.apply import applied, bootstrap
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member
+from citadelle.apply.record import applied
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from citadelle.apply import dynamic_config, readiness
+from citadelle.apply.components import dynamic_config, readiness
 from citadelle.apply.nodes import election
 from citadelle.apply.nodes.election import Position
 from citadelle.base import progress

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from citadelle.apply import bootstrap, readiness
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until

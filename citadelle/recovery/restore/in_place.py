@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from citadelle.apply import applied, bootstrap
-from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
+from citadelle.apply import bootstrap
+from citadelle.apply.checks import refusals
+from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.plan import planner
+from citadelle.apply.record import applied
 from citadelle.backup import backups, export, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base import shell

@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from citadelle.apply import bootstrap, readiness, version_check
+from citadelle.apply import bootstrap
+from citadelle.apply.checks import version_check
+from citadelle.apply.components import readiness
 from citadelle.apply.plan import planner
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.state import unlogged
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
 from citadelle.base import shell

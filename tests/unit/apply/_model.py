@@ -3,11 +3,11 @@
 from dataclasses import replace
 from itertools import count
 
-from citadelle.apply.applied import Record
 from citadelle.apply.plan import desired
 from citadelle.apply.plan.actions import Kind
-from citadelle.apply.plan.observed import Instance, Observed, Server, Setting
 from citadelle.apply.plan.parameters import MATCHED
+from citadelle.apply.record.applied import Record
+from citadelle.apply.state.observed import Instance, Observed, Server, Setting
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.patroni import Member
 from citadelle.deploy.delivery import Delivered

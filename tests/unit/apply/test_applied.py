@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from citadelle import pki
-from citadelle.apply import applied
 from citadelle.apply.plan import desired, planner
+from citadelle.apply.record import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env

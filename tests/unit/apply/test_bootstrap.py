@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import applied, bootstrap, network_changes
+from citadelle.apply import bootstrap
+from citadelle.apply.components import network_changes
+from citadelle.apply.record import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

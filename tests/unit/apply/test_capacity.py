@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from citadelle.apply.plan import engine_limits, wal_room
-from citadelle.apply.plan.observed import Server, Setting
+from citadelle.apply.state.observed import Server, Setting
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff import disk_volumes, prune_guard

@@ -1,6 +1,6 @@
 """Test that ``databases.yml`` gives the inputs that released versions have stored."""
 
-from citadelle.apply import applied, catalog_inputs
+from citadelle.apply.record import applied, catalog_inputs
 from citadelle.model.catalog import catalog_file
 
 DECLARED = """

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply import plan_checks
+from citadelle.apply.checks import plan_checks
 from citadelle.base.errors import CitadelleError
 from citadelle.machines import preflight
 from citadelle.model.validation import catalog_rules

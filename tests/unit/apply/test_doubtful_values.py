@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply import applied, catalog_inputs
+from citadelle.apply.record import applied, catalog_inputs
 from citadelle.base.errors import CitadelleError
 from citadelle.model.validation import doubts, inventory_rules
 from tests.unit import factory

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member
 from citadelle.clients.etcd import EtcdError, Member
 from tests.unit.factory import CLUSTER
 

@@ -5,9 +5,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import bootstrap, update
-from citadelle.apply.nodes import etcd_version
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_version
 from citadelle.apply.nodes.node_restart import OperationContext
+from citadelle.apply.procedures import update
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.apply import network_changes
+from citadelle.apply.components import network_changes
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from tests.unit import factory

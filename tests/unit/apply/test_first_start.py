@@ -2,7 +2,9 @@
 
 import pytest
 
-from citadelle.apply import applied, bootstrap, first_start
+from citadelle.apply import bootstrap
+from citadelle.apply.checks import first_start
+from citadelle.apply.record import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import pgbackrest

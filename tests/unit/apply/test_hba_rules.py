@@ -5,7 +5,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from citadelle.apply.degraded import hba_rules
+from citadelle.apply.state import hba_rules
 
 ACCOUNTS = {"dpi": [], 'Marie "D", fille': ["soins"]}
 MARIE = '"Marie ""D"", fille"'

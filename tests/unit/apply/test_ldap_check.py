@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply import ldap_check
+from citadelle.apply.checks import ldap_check
 from citadelle.clients import ldap_probe
 from citadelle.deploy.delivery import Delivered
 from tests.unit import factory, pki_home

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.apply import libraries
-from citadelle.apply.applied import Record
+from citadelle.apply.checks import libraries
 from citadelle.apply.plan import parameters
-from citadelle.apply.plan.observed import Server, Setting
+from citadelle.apply.record.applied import Record
+from citadelle.apply.state.observed import Server, Setting
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.settings import preload, tuning

@@ -8,7 +8,8 @@ import pytest
 
 from citadelle import pki
 from citadelle.apply import executor
-from citadelle.apply.nodes import join, leave
+from citadelle.apply.nodes import join
+from citadelle.apply.procedures import leave
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import Member as EtcdMember

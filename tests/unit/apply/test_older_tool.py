@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle import pki
-from citadelle.apply import applied
+from citadelle.apply.record import applied
 from citadelle.base import release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import HOME_VARIABLE, Home

@@ -10,7 +10,8 @@ import pytest
 from backup.repository import clocks
 from log.intake import Intake
 
-from citadelle.apply.nodes import leave, removed_logs
+from citadelle.apply.nodes import removed_logs
+from citadelle.apply.procedures import leave
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.oneoff.disk_volumes import Store
 from citadelle.observe import trail

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.apply import restart_stopped
+from citadelle.apply.procedures import restart_stopped
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home

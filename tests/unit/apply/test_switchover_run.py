@@ -8,7 +8,8 @@ from typing import Any
 import httpx
 import pytest
 
-from citadelle.apply.switchover import candidate, switchover, unlogged
+from citadelle.apply.state import unlogged
+from citadelle.apply.switchover import candidate, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home

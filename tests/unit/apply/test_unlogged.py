@@ -4,11 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply import executor, rotation, rounds, update
+from citadelle.apply import executor, rounds
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.procedures import rotation, update
+from citadelle.apply.state import unlogged
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import etcd, postgres
 from citadelle.clients.patroni import Patroni

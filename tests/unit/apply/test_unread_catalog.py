@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.apply import applied, plan_checks
-from citadelle.apply.plan import observed
+from citadelle.apply.checks import plan_checks
+from citadelle.apply.record import applied
+from citadelle.apply.state import observed
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts

@@ -7,9 +7,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.apply import executor, update
+from citadelle.apply import executor
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.update import AvailableUpdates
+from citadelle.apply.procedures import update
+from citadelle.apply.procedures.update import AvailableUpdates
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

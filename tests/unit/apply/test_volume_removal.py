@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from citadelle import pki
-from citadelle.apply import teardown
-from citadelle.apply.nodes import disk_moves, leave
+from citadelle.apply.components import teardown
+from citadelle.apply.nodes import disk_moves
+from citadelle.apply.procedures import leave
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

@@ -2,8 +2,8 @@
 
 import pytest
 
-from citadelle.apply.degraded import hba_rules
-from citadelle.apply.withdrawn_sessions import Judge, Rights, Session, Snapshot
+from citadelle.apply.components.withdrawn_sessions import Judge, Rights, Session, Snapshot
+from citadelle.apply.state import hba_rules
 from citadelle.deploy import render
 from tests.unit import factory
 

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from citadelle.apply import applied
+from citadelle.apply.record import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd_users

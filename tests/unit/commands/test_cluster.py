@@ -9,7 +9,8 @@ import signal
 import pytest
 from invoke.exceptions import Exit
 
-from citadelle.apply import restart, teardown
+from citadelle.apply.components import teardown
+from citadelle.apply.procedures import restart
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals

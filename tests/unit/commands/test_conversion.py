@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 from invoke import Program
 
-from citadelle.apply import applied, executor
+from citadelle.apply import executor
+from citadelle.apply.record import applied
 from citadelle.backup import vault
 from citadelle.base.workspace import HOME_VARIABLE, Home
 from citadelle.commands import rolling, shared

@@ -16,7 +16,8 @@ from invoke.exceptions import Exit
 
 import tasks
 from citadelle import pki
-from citadelle.apply import applied, teardown
+from citadelle.apply.components import teardown
+from citadelle.apply.record import applied
 from citadelle.base.errors import BusyError
 from citadelle.base.needs import LOADER
 from citadelle.base.waiting import wait_until

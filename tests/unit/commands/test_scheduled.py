@@ -9,7 +9,7 @@ from invoke.parser import Parser
 from invoke.program import Program
 
 from citadelle import pki
-from citadelle.apply import update
+from citadelle.apply.procedures import update
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import HOME_VARIABLE, Home
 from citadelle.clients import engine

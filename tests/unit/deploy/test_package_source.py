@@ -6,7 +6,7 @@ from email.utils import format_datetime
 
 import pytest
 
-from citadelle.apply import version_check
+from citadelle.apply.checks import version_check
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine

@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply import applied
+from citadelle.apply.record import applied
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from citadelle.apply.maintenance import maintenance_plan
+from citadelle.apply.plan import maintenance_plan
 from citadelle.audit.controls import known_limits
 from citadelle.machines import survey
 from citadelle.model.topology import Topology, credentials, inventory

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle import pki
-from citadelle.apply.maintenance import maintenance, other_clusters
 from citadelle.apply.nodes.node_restart import OperationContext
+from citadelle.apply.procedures import maintenance, other_clusters
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine

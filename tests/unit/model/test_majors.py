@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.apply import version_check
+from citadelle.apply.checks import version_check
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT

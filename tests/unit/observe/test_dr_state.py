@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply import bootstrap, restart, teardown
+from citadelle.apply import bootstrap
+from citadelle.apply.components import teardown
+from citadelle.apply.procedures import restart
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.lab import sandbox

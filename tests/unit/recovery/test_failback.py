@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import readiness, restart_stopped
+from citadelle.apply.components import readiness
+from citadelle.apply.procedures import restart_stopped
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home

@@ -4,7 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from citadelle.apply import applied, backup_key
+from citadelle.apply.procedures import backup_key
+from citadelle.apply.record import applied
 from citadelle.audit.controls import backups as controls
 from citadelle.backup import keys, repository, vault
 from citadelle.base.errors import CitadelleError

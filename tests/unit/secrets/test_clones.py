@@ -6,7 +6,7 @@ import shutil
 import pyrage
 import pytest
 
-from citadelle.apply import applied
+from citadelle.apply.record import applied
 from citadelle.audit.controls import secrets as controls
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError

@@ -9,7 +9,7 @@ import pytest
 
 from citadelle import pki
 from citadelle.airgap import export, minisign
-from citadelle.apply import departure, rotation
+from citadelle.apply.procedures import departure, rotation
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.inspection import volume_files
 from citadelle.backup import vault

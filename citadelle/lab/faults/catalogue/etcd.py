@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member
 from citadelle.base.waiting import wait_until
 from citadelle.clients.etcd import Etcd
 from citadelle.lab.faults import containers, proofs

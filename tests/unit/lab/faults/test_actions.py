@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, containers
 from citadelle.lab.faults.catalogue import etcd

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply.components import readiness
 from citadelle.base import waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres

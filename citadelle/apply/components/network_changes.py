@@ -9,7 +9,7 @@ stopped first.
 from __future__ import annotations
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply.components import teardown
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd

@@ -22,8 +22,8 @@ from typing import NotRequired, TypedDict
 from packaging.version import InvalidVersion, Version
 
 from citadelle import pki
-from citadelle.apply import catalog_inputs
 from citadelle.apply.plan.actions import Change
+from citadelle.apply.record import catalog_inputs
 from citadelle.base import files, release
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

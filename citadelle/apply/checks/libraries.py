@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from citadelle.apply.applied import Record
 from citadelle.apply.plan import rollout
 from citadelle.apply.plan.planner import Plan
+from citadelle.apply.record.applied import Record
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import images, validate

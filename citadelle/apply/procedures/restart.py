@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import bootstrap
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_progressing
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from citadelle.apply import bootstrap, readiness
-from citadelle.apply.maintenance import maintenance_plan
-from citadelle.apply.nodes import etcd_member, node_restart
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.nodes import node_restart
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
+from citadelle.apply.plan import maintenance_plan
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions

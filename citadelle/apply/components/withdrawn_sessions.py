@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from citadelle.apply.degraded import hba_rules
-from citadelle.apply.degraded.hba_rules import Rule
+from citadelle.apply.state import hba_rules
+from citadelle.apply.state.hba_rules import Rule
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbouncer

@@ -11,9 +11,11 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import applied, executor, readiness, reload
+from citadelle.apply import executor
+from citadelle.apply.components import readiness, reload
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
+from citadelle.apply.record import applied
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError

@@ -11,9 +11,10 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 
 from citadelle import pki
-from citadelle.apply import applied, backup_key, rotation
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.rotation import EXTERNAL_PLANES, INTERNAL_PLANES
+from citadelle.apply.procedures import backup_key, rotation
+from citadelle.apply.procedures.rotation import EXTERNAL_PLANES, INTERNAL_PLANES
+from citadelle.apply.record import applied
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console

@@ -8,7 +8,8 @@ from functools import partial
 
 from citadelle import pki
 from citadelle.apply import bootstrap, executor
-from citadelle.apply.nodes import etcd_member, removed_logs
+from citadelle.apply.components import etcd_member
+from citadelle.apply.nodes import removed_logs
 from citadelle.apply.nodes.join import with_nodes, without
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope

@@ -12,13 +12,14 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from citadelle.apply import dispatch, readiness
+from citadelle.apply import dispatch
+from citadelle.apply.components import etcd_member, readiness
 from citadelle.apply.degraded import missed_restore
-from citadelle.apply.maintenance import maintenance_plan, node_maintenance, other_clusters
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.nodes import node_maintenance
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
-from citadelle.apply.plan import planner, rollout
+from citadelle.apply.plan import maintenance_plan, planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.procedures import other_clusters
 from citadelle.apply.switchover import switchover
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

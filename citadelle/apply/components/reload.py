@@ -13,9 +13,10 @@ from functools import partial
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from citadelle.apply import applied
-from citadelle.apply.plan import desired, observed, parameters
+from citadelle.apply.plan import desired, parameters
 from citadelle.apply.plan.actions import Action
+from citadelle.apply.record import applied
+from citadelle.apply.state import observed
 from citadelle.base import shell
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from citadelle.apply.nodes.etcd_member import DATA
+from citadelle.apply.components.etcd_member import DATA
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.etcd import Etcd

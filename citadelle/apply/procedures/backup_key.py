@@ -11,10 +11,10 @@ import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 
-from citadelle.apply import applied
 from citadelle.apply.plan import planner
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.planner import Plan
+from citadelle.apply.record import applied
 from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
 from citadelle.base.errors import CitadelleError

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from packaging.utils import canonicalize_name
 
 from citadelle.apply import executor
-from citadelle.apply.nodes import etcd_version
+from citadelle.apply.components import etcd_version
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.apply import reload
+from citadelle.apply.components import reload
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients.patroni import Patroni

@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from citadelle.apply import (
-    applied,
-    backup_key,
-    first_start,
-    ldap_check,
-    libraries,
-)
-from citadelle.apply.degraded import refusals
+from citadelle.apply.checks import first_start, ldap_check, libraries, refusals
 from citadelle.apply.plan import (
     access_effects,
     engine_limits,
@@ -21,9 +14,11 @@ from citadelle.apply.plan import (
     wal_room,
 )
 from citadelle.apply.plan.actions import Kind
-from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
+from citadelle.apply.procedures import backup_key
+from citadelle.apply.record import applied
+from citadelle.apply.state.observed import Observed
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.databases import declared

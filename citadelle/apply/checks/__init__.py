@@ -1,0 +1,1 @@
+"""Refuse a change that must not run, before anything is touched."""

@@ -1,0 +1,1 @@
+"""The procedures that commands run on a cluster: rotations, updates, maintenance, removals."""

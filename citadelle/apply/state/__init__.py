@@ -1,0 +1,1 @@
+"""Observe what a running cluster has loaded, without changing anything."""

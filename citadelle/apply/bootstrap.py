@@ -18,7 +18,7 @@ from citadelle.apply.components import (
 from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.nodes import disk_moves, election
 from citadelle.apply.plan import diff, planner
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts, recording
 from citadelle.backup import backups, keys
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -197,7 +197,7 @@ def prepare(
             stop_postgres(cluster)
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
-        applied.record(cluster)
+        recording.record(cluster)
     members = [node for node in cluster.topology.present(cluster.etcd) if node not in down]
     warn(*etcd_checks.warnings(cluster, members))
     install_postgres(cluster, steps, whole=not down)
@@ -259,7 +259,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     """
     with steps.step("Vérifications"):
         preflight.check(cluster)
-        applied.refuse_older(cluster)
+        conflicts.refuse_older(cluster)
     engine_trial.check(cluster, steps)
     ensure_images(cluster, steps)
     keys.refuse_dropped(cluster, images.name(cluster.topology, "pod"))

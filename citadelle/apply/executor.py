@@ -30,7 +30,7 @@ from citadelle.apply.plan import diff, maintenance_plan, planner, reindexing, wa
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied_inputs, doubtful_values, recording
 from citadelle.apply.state import unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -126,7 +126,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
                 cluster.topology, f"{scope.node} ne redémarre pas : « invoke status »"
             )
     plan = _plan(cluster, scope)
-    applied.refuse_doubtful(cluster, plan.observed.record)
+    doubtful_values.refuse_doubtful(cluster, plan.observed.record)
     if _in_maintenance(cluster, plan):
         return replace(plan, actions=[*maintenance_plan.repairs(plan.observed.health)])
     return plan_checks.checked(cluster, plan, scope, strays=strays)
@@ -304,7 +304,7 @@ def _apply_without_restart(operation: OperationContext, plan: Plan, image: str) 
     wal_room.check(cluster, replace(plan.observed, moves=()))
     libraries.refuse_pending(cluster, plan.observed.record)
     access_changes.withdraw(cluster, plan)
-    applied.record(cluster)
+    recording.record(cluster)
     actions = plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, None))
     if leader and plan.online:
@@ -315,7 +315,7 @@ def _renew_certificates(operation: OperationContext, plan: Plan, image: str) -> 
     """Deliver and reload the leaf certificates, and leave every other change pending."""
     cluster = operation.cluster
     actions = _certificate_actions(plan)
-    applied.record(cluster, applied.CERTIFICATES)
+    recording.record(cluster, applied_inputs.CERTIFICATES)
     # The expiry alert must still fire for the absent nodes, so its rules then stay as they are.
     only = reloadable.is_leaf if cluster.topology.absence.names else _is_renewed
     dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, only))

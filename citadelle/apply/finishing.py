@@ -14,7 +14,7 @@ from citadelle.apply.plan.actions import Action
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING
 from citadelle.apply.procedures import maintenance
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts, recording
 from citadelle.backup import backups
 from citadelle.base.progress import console, plain
 from citadelle.clients import etcd_users
@@ -86,8 +86,8 @@ def _record_outcome(operation: OperationContext, plan: Plan, pending: Sequence[A
     if pending:
         operation.notes.append(f"Attendent encore : {planner.targets(pending)} (« invoke up »).")
     operation.notes += plan.observed.lost
-    if not applied.conflict(cluster, plan.observed.record):
-        applied.record(cluster)
+    if not conflicts.conflict(cluster, plan.observed.record):
+        recording.record(cluster)
     if not pending and compose.read_env(cluster.home.compose_env) != plan.desired.environment:
         compose.write(cluster)  # another workstation applied these files
     operation.drift = plan.observed.drift

@@ -14,7 +14,7 @@ from citadelle.apply.plan import rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
-from citadelle.apply.record import applied
+from citadelle.apply.record import recording
 from citadelle.base import files
 from citadelle.databases import extensions
 from citadelle.deploy import compose, images, reloadable, validate
@@ -70,7 +70,7 @@ def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:
     if not plan.online or plan.observed.edition != images.current_edition():
         bootstrap.ensure_images(cluster, steps)
     _validate(operation, plan)
-    applied.record(cluster)
+    recording.record(cluster)
     compose.write(cluster)
     if not plan.online:
         disk_moves.move_stopped(cluster, steps)

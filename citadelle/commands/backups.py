@@ -315,14 +315,14 @@ def vault_import(_c: Context, file: str) -> None:
 
     Refusé, sans rien écrire, si .env ou des certificats différents sont déjà là.
     """
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import workstation
     from citadelle.backup import vault
     from citadelle.model.env import keyring
 
     with handle_errors(), cluster_lock("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
         if written:
-            applied.adopt(home())
+            workstation.adopt(home())
         if ring := keyring.load(home()):
             names = ", ".join(map(str, ring.recipients))
             console.print(f"Les secrets restent chiffrés, pour {names}.", markup=False)

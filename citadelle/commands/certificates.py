@@ -63,12 +63,12 @@ def certs_renew(_c: Context) -> None:
     from citadelle import pki
     from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import conflicts
 
     with handle_errors("la même commande reprend où elle en était"), cluster_lock("certs.renew"):
         cluster = available_cluster()
         pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
-        applied.refuse_older(cluster)
+        conflicts.refuse_older(cluster)
         issued = pki.ensure(cluster)
         executor.apply_online(OperationContext(cluster), certificates=True)
         absence = cluster.topology.absence

@@ -112,7 +112,7 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
     from citadelle import pki
     from citadelle.apply.components import teardown
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import workstation
     from citadelle.observe.operations import dr_state, upgrade_state
 
     with handle_errors(), cluster_lock("destroy"):
@@ -128,7 +128,7 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
         dr_state.forget(cluster.home)
         upgrade_state.forget(cluster.home)
         if not ca:
-            applied.forget(cluster.home)
+            workstation.forget(cluster.home)
         console.print(f"{quantity(len(removed), 'objet supprimé')}.")
 
 
@@ -297,10 +297,10 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})
 def render(_c: Context, node: str = "", file: str = "") -> None:
     """Montrer ce qu'un conteneur lira, secrets masqués."""
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import doubtful_values
     from citadelle.observe import show
 
     with handle_errors():
         cluster = current_cluster()
-        applied.refuse_doubtful(cluster)
+        doubtful_values.refuse_doubtful(cluster)
         sys.stdout.write(show.rendered(cluster, node, file))

@@ -103,8 +103,8 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
 
 
 def _history(cluster: Cluster, *, as_json: bool) -> None:
-    from citadelle.apply.plan.actions import Change
     from citadelle.apply.record import applied
+    from citadelle.apply.record.change import Change
 
     entries = record.history if (record := applied.read(cluster)) else []
     if as_json:
@@ -201,7 +201,7 @@ def up(
     from citadelle.apply.components import teardown
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.procedures import backup_key, revert
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import conflicts
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
     from citadelle.model.drift import Repair
@@ -223,11 +223,11 @@ def up(
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn(*inventory_rules.warnings(cluster.topology), *ends)
         teardown.remove_mislabelled(cluster, work.steps)
-        with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
+        with conflicts.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
                 # Whatever would refuse `up` must do so before anything is undone.
                 executor.check_unlogged(work, executor.prepare(cluster))
-                applied.refuse_older(cluster)
+                conflicts.refuse_older(cluster)
                 operations.check(cluster, operations.Step.APPLY)
                 # A stopped cluster is started first.
                 if not revert.run(cluster, work.steps):

@@ -69,7 +69,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
     CITADELLE_IDENTITY nomme votre clé privée. Sans option, dans un dossier déjà chiffré : chiffrer
     ce qui a été ajouté en clair. Exemple : invoke secrets.encrypt --recipient ~/.ssh/id_ed25519.pub
     """
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import workstation
     from citadelle.model.env import encryption, identity, keyring, repository
     from citadelle.model.env.keyring import Form
 
@@ -89,7 +89,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
         )
         warn(*encryption.leftovers(home()), *encryption.clear_settings(home()))
         if first:
-            applied.note_local(home())
+            workstation.note_local(home())
             if repository.has_history(home()):
                 warn(IN_HISTORY)
             console.print("Si un timer est installé, refaites-le : « invoke certs.timer ».")
@@ -137,12 +137,12 @@ def secrets_set(_c: Context, name: str, random: bool = False, force: bool = Fals
     build/copie ou de build/reglages se donne en entier sur l'entrée standard.
     """
     from citadelle.model import env
-    from citadelle.model.env import env_file, keyring, one_secret
+    from citadelle.model.env import env_secrets, keyring, one_secret
     from citadelle.model.topology.credentials import IRREPLACEABLE
 
     with handle_errors("relancez la même commande"), cluster_lock("secrets.set"):
         path = one_secret.file_of(home(), name)
-        if random and (name not in env_file.SECRETS or name in IRREPLACEABLE):
+        if random and (name not in env_secrets.SECRETS or name in IRREPLACEABLE):
             why = IRREPLACEABLE.get(name, "un autre serveur doit connaître ce secret")
             raise CitadelleError(f"--random est refusé ici : {why}.")
         keyring.load(home())  # a wrong identity is refused before the value is typed

@@ -111,9 +111,9 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
     log_file.keep(home())
     with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
         if not needs.any_version:
-            from citadelle.apply.record import applied
+            from citadelle.apply.record import conflicts
 
-            applied.refuse_older_tool(home())
+            conflicts.refuse_older_tool(home())
         # A vault's files are compared, byte for byte, with those that the folder already has.
         if DECLARATIONS in needs.resources and task != "vault.import":
             convert_folder(urgent=needs.urgent)
@@ -171,9 +171,9 @@ def _shared_home(*, local: bool) -> Iterator[None]:
     from citadelle.model.env import encryption, keyring, repository
 
     if keyring.exists(home()) and not local:
-        from citadelle.apply.record import applied
+        from citadelle.apply.record import workstation
 
-        applied.follow_pull(home())
+        workstation.follow_pull(home())
     try:
         yield
     finally:

@@ -17,7 +17,7 @@ from dotenv import dotenv_values
 
 from citadelle import pki
 from citadelle.apply.components import teardown
-from citadelle.apply.record import applied
+from citadelle.apply.record import workstation
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
@@ -124,7 +124,7 @@ def remove(place: Home) -> list[str]:
         save_logs([place], Path(logs) / f"{place.path.name}.log")
     dr_state.forget(place)
     upgrade_state.forget(place)
-    applied.forget(place)
+    workstation.forget(place)
     if not (place.pki / "server" / "ca.crt").is_file():
         return []
     try:

@@ -6,7 +6,7 @@ from dotenv import dotenv_values
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.model.env.env_file import SECRETS
+from citadelle.model.env.env_secrets import SECRETS
 from citadelle.model.parsing.variables import Secret
 
 WRITE = "CREATE TABLE patients AS SELECT n, 'é' || n AS nom FROM generate_series(1, 50000) AS n"

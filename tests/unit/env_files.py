@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines
 from tests.unit import factory
 
 # This secret has a valid length and valid characters, but is easy to guess.
@@ -19,7 +19,7 @@ def write_env(path: Path, **overrides: str) -> Path:
     (path / "machines.yml").write_text(factory.machines())
     file = path / ".env"
     file.touch(mode=0o600)
-    values = factory.env(**overrides) | {env_file.FORMAT_VARIABLE: env_file.FORMAT}
+    values = factory.env(**overrides) | {env_lines.FORMAT_VARIABLE: env_file.FORMAT}
     file.write_text("".join(f"{name}={value}\n" for name, value in values.items()))
     return file
 

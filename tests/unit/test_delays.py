@@ -17,7 +17,7 @@ from citadelle.deploy import compose, render
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.catalogue.pressure import STOP_SECONDS
 from citadelle.model import env
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines
 from citadelle.model.topology import Topology, inventory
 from citadelle.model.topology.roles import Role
 from tests.laboratory import CONTAINERS
@@ -30,7 +30,7 @@ def _cluster() -> Topology:
     """Return the cluster of the two examples."""
     text = env.fill_example(env.EXAMPLE.read_text(encoding="utf-8"), {})
     values = dotenv_values(stream=StringIO(text), interpolate=False)
-    del values[env_file.FORMAT_VARIABLE]
+    del values[env_lines.FORMAT_VARIABLE]
     found = env_file.parse({name: value or "" for name, value in values.items()})
     return Topology(found, inventory.parse(env.MACHINES.read_text(encoding="utf-8")))
 

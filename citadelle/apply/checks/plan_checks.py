@@ -17,7 +17,7 @@ from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.apply.procedures import backup_key
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.apply.state.observed import Observed
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.patroni import Patroni, PatroniState
@@ -98,10 +98,10 @@ def _refuse_older_files(cluster: Cluster, plan: Plan) -> None:
     """Refuse local files that would undo a change made from another workstation."""
     record = plan.observed.record
     if plan.online and record:
-        if problem := applied.conflict(cluster, record):
+        if problem := conflicts.conflict(cluster, record):
             raise CitadelleError(problem)
     else:
-        applied.refuse_older(cluster)
+        conflicts.refuse_older(cluster)
 
 
 def _refuse_faulty_lines(cluster: Cluster, plan: Plan) -> None:

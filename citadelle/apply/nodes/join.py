@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from citadelle.apply import bootstrap
 from citadelle.apply.components import etcd_member, readiness
 from citadelle.apply.nodes import admission, election
-from citadelle.apply.record import applied
+from citadelle.apply.record import recording
 from citadelle.backup import backups
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -76,7 +76,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
     preflight.refuse_undeclared_nodes(cluster)
     before = without(cluster, new)
     bootstrap.install(cluster, steps)
-    applied.record(cluster)
+    recording.record(cluster)
     # Without its PostgreSQL, a machine would have a log keeper that the whole cluster does not.
     missing = status.health(before).new_containers
     bootstrap.start_only(cluster, [n for n in missing if n in cluster.topology.container_names])

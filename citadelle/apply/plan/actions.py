@@ -6,6 +6,8 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
+from citadelle.apply.record.change import Change
+
 NO_EFFECT = "rien"
 
 
@@ -35,18 +37,6 @@ class Kind(StrEnum):
     SYNCHRONOUS = "synchronous"
     STOP = "stop"
     RESUME = "resume"
-
-
-@dataclass(frozen=True)
-class Change:
-    """A value before and after a change; it never holds a secret."""
-
-    name: str
-    old: str
-    new: str
-
-    def __str__(self) -> str:
-        return f"{self.name} : {self.old or '(vide)'} → {self.new or '(vide)'}"
 
 
 @dataclass(frozen=True)

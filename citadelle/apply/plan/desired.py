@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from citadelle.apply.plan.actions import Change
+from citadelle.apply.record.change import Change
 from citadelle.deploy import compose, delivery, reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology

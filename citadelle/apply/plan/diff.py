@@ -7,9 +7,10 @@ from typing import Any
 
 from citadelle.apply.components import dynamic_config
 from citadelle.apply.plan import parameters, rollout
-from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
+from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.rollout import PENDING, Scope
+from citadelle.apply.record.change import Change
 from citadelle.apply.state.observed import Observed
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect

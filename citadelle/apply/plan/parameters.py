@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from citadelle.apply.plan.actions import Change
 from citadelle.apply.plan.desired import Desired
+from citadelle.apply.record.change import Change
 from citadelle.apply.state.observed import Server
 from citadelle.model.settings import preload
 

@@ -9,11 +9,12 @@ from dataclasses import dataclass, replace
 from jinja2 import UndefinedError
 
 from citadelle.apply.plan import desired
-from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
+from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied_inputs, conflicts
+from citadelle.apply.record.change import Change
 from citadelle.apply.state import observed, unlogged
 from citadelle.apply.state.observed import Observed
 from citadelle.base.call_log import ignoring
@@ -105,7 +106,9 @@ def with_causes(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
     if not (found.actions and found.observed.record):
         return found
     causes: dict[str, tuple[Change, ...]] = {}
-    for change in applied.changes(found.observed.record.inputs, applied.inputs(cluster)):
+    for change in applied_inputs.changes(
+        found.observed.record.inputs, applied_inputs.inputs(cluster)
+    ):
         for name in _concerned(cluster, found, change):
             causes[name] = (*causes.get(name, ()), change)
     wanted = replace(found.desired, causes=causes)
@@ -155,13 +158,13 @@ def pending(cluster: Cluster, health: Status) -> tuple[list[str], list[Drift]]:
     if not (actions := found.changes):
         return notes, drift
     record = found.observed.record
-    if applied.conflict(cluster, record):
+    if conflicts.conflict(cluster, record):
         what = "Le cluster a été changé depuis un autre poste"
-    elif record and record.inputs == applied.inputs(cluster):
+    elif record and record.inputs == applied_inputs.inputs(cluster):
         what = "Le cluster s'écarte de ce qui a été appliqué"
     else:
         what = "Des changements attendent"
-    if not applied.conflict(cluster, record):
+    if not conflicts.conflict(cluster, record):
         concerned = {action.target.partition("-")[0] for action in actions}
         if nodes := ", ".join(node for node in cluster.topology.nodes if node in concerned):
             notes.append(f"Ces nœuds ne sont pas à jour : {nodes}. Lancez « invoke up ».")
@@ -176,7 +179,7 @@ def refuse_pending(cluster: Cluster, *, online: bool = False) -> None:
     """
     found = make(cluster)
     actions, record = found.changes, found.observed.record
-    if actions and online and record and record.inputs == applied.inputs(cluster):
+    if actions and online and record and record.inputs == applied_inputs.inputs(cluster):
         blocking = (Kind.REPLACE_ALL, Kind.DELIVER, Kind.SQL, Kind.RELOAD)
         states = found.observed.health.containers
         stopped = {node for node in cluster.topology.nodes if states[node] != "healthy"}

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from citadelle.apply.plan import rollout
-from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.diff import CLUSTER
 from citadelle.apply.plan.planner import Plan
+from citadelle.apply.record.change import Change
 from citadelle.databases import collations, every_database
 
 

@@ -10,8 +10,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from citadelle.apply.plan import parameters
-from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.desired import Desired
+from citadelle.apply.record.change import Change
 from citadelle.apply.state.observed import Observed
 from citadelle.clients.patroni import PatroniRole
 from citadelle.deploy import compose, reloadable

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from citadelle.apply.plan import planner
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.planner import Plan
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, conflicts, recording
 from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
 from citadelle.base.errors import CitadelleError
@@ -40,7 +40,7 @@ HANDSHAKE_SECONDS = 1
 def rotate(cluster: Cluster, steps: Steps) -> None:
     """Rotate the key, or finish the rotation that was interrupted."""
     backups.require_running(cluster)
-    applied.refuse_older(cluster)
+    conflicts.refuse_older(cluster)
     found = _state(cluster)
     begun = keys.unfinished(cluster.settings, found)
     # Once .env has switched, nothing may hold up the rest: `up` waits for it.
@@ -139,7 +139,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
                 held.enter_context(pgbackrest.backups_held(topology))
             report("")
             if cluster.settings.backup_stanza != name:
-                applied.record_backup_keys(cluster)  # a folder without this key is now refused
+                recording.record_backup_keys(cluster)  # a folder without this key is now refused
                 _deliver(cluster)
                 pgbackrest.new_stanza(topology, "create", name)
                 cluster = _store(cluster, cluster.settings.backup_keys, name)
@@ -149,7 +149,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
                 _deliver(cluster)
                 time.sleep(HANDSHAKE_SECONDS)  # nothing shows such a connection
             pgbackrest.new_stanza(topology, "inherit", name)  # for a failover since its creation
-            applied.record_backup_keys(cluster)
+            recording.record_backup_keys(cluster)
     return cluster
 
 
@@ -207,7 +207,7 @@ def forget_expired(cluster: Cluster) -> Cluster:
     found = repository.observe(cluster.topology) if s.backup_other_keys else None
     gone = [n for n in s.backup_keys if found and n in found.expired and n < s.backup_stanza]
     try:
-        if not gone or applied.conflict(cluster, applied.read(cluster)):
+        if not gone or conflicts.conflict(cluster, applied.read(cluster)):
             return cluster
     except CitadelleError:  # without etcd, this folder may be behind
         return cluster

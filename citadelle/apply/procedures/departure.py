@@ -14,7 +14,7 @@ from citadelle import pki
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.procedures import backup_key, rotation
 from citadelle.apply.procedures.rotation import EXTERNAL_PLANES, INTERNAL_PLANES
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
@@ -97,7 +97,7 @@ def _begin(cluster: Cluster, operation: OperationContext) -> Progress:
         raise CitadelleError(f"{ring.resume} a été interrompu : relancez-le d'abord.")
     if home.rotation.exists():
         rotation.rotate_passwords(cluster, operation)
-    applied.refuse_older(cluster := Cluster.load(home))
+    conflicts.refuse_older(cluster := Cluster.load(home))
     if backup_key.unfinished(cluster):
         backup_key.rotate(cluster, operation.steps)
     _replace_authorities(cluster := Cluster.load(home), operation)

@@ -15,7 +15,7 @@ from citadelle.apply import executor
 from citadelle.apply.components import readiness, reload
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts, recording
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError
@@ -119,7 +119,7 @@ def rotate_everything(cluster: Cluster, operation: OperationContext) -> None:
 def rotate_certificates(cluster: Cluster, operation: OperationContext) -> None:
     """Reissue every certificate with a new key."""
     if keyring.exists(cluster.home):
-        applied.refuse_older(cluster)  # in a clone that is behind, new keys would block the pull
+        conflicts.refuse_older(cluster)  # in a clone that is behind, new keys would block the pull
     pki.renew(cluster)
     _apply(cluster, operation)
 
@@ -148,7 +148,7 @@ def change_passwords(cluster: Cluster, operation: OperationContext) -> None:
         etcd_users.change_root(new, old.settings.etcd_root_password)
         etcd_users.ensure_auth(new)
         compose.write(new)
-        applied.record(new)
+        recording.record(new)
     with steps.step("Patroni"):
         _reload_patroni(new)
         # From now on, every replica has the new passwords.

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from citadelle import pki
-from citadelle.apply.plan.actions import Change
 from citadelle.apply.record import applied
 from citadelle.apply.record.applied import Record
+from citadelle.apply.record.change import Change
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from citadelle.apply.plan import planner
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, applied_inputs
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
@@ -279,7 +279,7 @@ def reloaded(before: Cluster) -> Cluster:
     """Read the files again after a load, refusing edits made meanwhile that nobody has applied."""
     cluster = available_cluster()
     record = applied.read(cluster) if cluster != before else None
-    if record and record.inputs != applied.inputs(cluster):
+    if record and record.inputs != applied_inputs.inputs(cluster):
         raise CitadelleError(
             "Les fichiers ont changé pendant le chargement : « invoke plan » montre ces "
             "changements, « invoke up » les applique."

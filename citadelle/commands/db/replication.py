@@ -161,7 +161,7 @@ def declare_settings(
     from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
-    from citadelle.apply.record import applied
+    from citadelle.apply.record import conflicts
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared, state
     from citadelle.model import catalog_edit
@@ -177,7 +177,7 @@ def declare_settings(
         planner.refuse_pending(cluster, online=True)
     if not is_new:
         return cluster
-    applied.refuse_older_tool(cluster.home)
+    conflicts.refuse_older_tool(cluster.home)
     entries = ({name: of_database}, {owner: of_owner})
     declared.check(catalog_edit.with_settings(cluster, *entries)[1].topology, leader)
     cluster = catalog_edit.add_settings(cluster, *entries)

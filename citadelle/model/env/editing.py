@@ -11,7 +11,15 @@ from pathlib import Path
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model.env import encrypted_values, env_file, generation, keyring, migration
+from citadelle.model.env import (
+    encrypted_values,
+    env_file,
+    env_lines,
+    env_secrets,
+    generation,
+    keyring,
+    migration,
+)
 from citadelle.model.env.generation import fill_example
 from citadelle.model.env.keyring import Form, Keyring
 from citadelle.model.settings import FIELDS
@@ -61,7 +69,7 @@ def complete(home: Home) -> list[str]:
     """
     present = migration.read(home).values
     missing = {name: defaults()[name] for name in FIELDS if name not in present}
-    for name in missing.keys() & env_file.SECRETS:
+    for name in missing.keys() & env_secrets.SECRETS:
         missing[name] = generation.generate_secret()
     if missing:
         _rewrite(home, generation.appended(env_file.text(home.env_file), missing))
@@ -93,7 +101,7 @@ def store(home: Home, ring: Keyring | None, values: Mapping[str, str]) -> None:
     changed = {name: one for name, one in wanted.items() if before.get(name) != one}
 
     def is_right(written: bytes) -> bool:
-        found = env_file.parse_lines(written.decode(errors="replace"))
+        found = env_lines.parse_lines(written.decode(errors="replace"))
         return (found.values, found.problems) == (before | changed, []) and all(
             encrypted_values.decrypt(ring, name, found.values[name]) == (value, Form.CURRENT)
             for name, value in values.items()
@@ -117,7 +125,7 @@ def _stored(ring: Keyring | None, name: str, value: str, before: str | None) -> 
 def _with_values(
     text: str, present: Collection[str], values: Mapping[str, str], *, comments: bool = False
 ) -> str:
-    text = env_file.replace_values(text, values, comments=comments)
+    text = env_lines.replace_values(text, values, comments=comments)
     if absent := {name: value for name, value in values.items() if name not in present}:
         text += "\n" + fill_example(generation.excerpt(absent), absent)
     return text

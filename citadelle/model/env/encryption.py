@@ -23,6 +23,7 @@ from citadelle.model.catalog.secret_settings import FOLDER, SecretSetting, may_h
 from citadelle.model.env import (
     encrypted_values,
     env_file,
+    env_secrets,
     identity,
     keyring,
     migration,
@@ -55,7 +56,7 @@ def read(home: Home, ring: Keyring | None) -> Secrets:
     """Read every secret, whatever its form; raise CitadelleError if one is unreadable."""
     if ring:
         repository.refuse_conflicts(home)
-    found = env_file.decrypt(home, ring, env_file.read(home.env_file))
+    found = env_secrets.decrypt(home, ring, env_file.read(home.env_file))
     return Secrets(
         {name: one for name, one in found.items() if encrypted_values.is_secret(name, one[0])},
         {
@@ -68,7 +69,7 @@ def read(home: Home, ring: Keyring | None) -> Secrets:
 def read_trusted(home: Home, ring: Keyring) -> Secrets:
     """Do as `read`, but refuse a secret in clear that no operator is known to have written."""
     found = read(home, ring)
-    env_file.refuse_clear(ring, env_file.read(home.env_file), found.values)
+    env_secrets.refuse_clear(ring, env_file.read(home.env_file), found.values)
     for path, (content, form) in found.files.items():
         name = str(path.relative_to(home.path))
         added = form is Form.CLEAR and not ring.accepts(form)

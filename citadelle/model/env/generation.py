@@ -8,7 +8,7 @@ import string
 from collections.abc import Collection, Mapping
 
 from citadelle.base.workspace import ROOT
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology import inventory
 
@@ -28,7 +28,7 @@ def fill_example(example: str, overrides: Mapping[str, str]) -> str:
     for line in example.splitlines(keepends=True):
         name, equals, _ = line.partition("=")
         if equals and name in overrides:
-            lines.append(env_file.format_line(name, overrides[name]) + "\n")
+            lines.append(env_lines.format_line(name, overrides[name]) + "\n")
         elif equals and name in FIELDS and FIELDS[name].metadata["kind"] == "secret":
             lines.append(f"{name}={generate_secret()}\n")
         else:

@@ -12,8 +12,16 @@ from dotenv import dotenv_values
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
-from citadelle.model.env import encrypted_values, env_file, keyring, migration, private_files
-from citadelle.model.env.env_file import Lines
+from citadelle.model.env import (
+    encrypted_values,
+    env_file,
+    env_lines,
+    env_secrets,
+    keyring,
+    migration,
+    private_files,
+)
+from citadelle.model.env.env_lines import Lines
 from citadelle.model.env.keyring import Form
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.backup_keys import CURRENT, OTHERS
@@ -61,8 +69,8 @@ def _value(home: Home, name: str) -> str:
         return folder.values.get(name, env_file.defaults()[name])
     ring = keyring.load(home)
     own_line = Lines({name: lines.values[name]}, lines.numbers)
-    values = env_file.decrypt(home, ring, own_line)
-    env_file.refuse_clear(ring, own_line, values)
+    values = env_secrets.decrypt(home, ring, own_line)
+    env_secrets.refuse_clear(ring, own_line, values)
     return values[name][0]
 
 
@@ -79,7 +87,7 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
         raise CitadelleError(f"{name} : {problem}. Rien n'a été écrit.") from None
     if encrypted_values.is_encrypted(value):
         raise CitadelleError(f"{name} : c'est une valeur chiffrée ; donnez le secret lui-même.")
-    env_file.format_line(name, value)  # `secrets.decrypt` must be able to write it
+    env_lines.format_line(name, value)  # `secrets.decrypt` must be able to write it
     ring = keyring.load(home)
     lines = env_file.read(home.env_file)
     readable = {}
@@ -89,15 +97,15 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
             if form is not Form.CLEAR or variable == name:
                 readable[variable] = old
     if ring is None:
-        env_file.clear_values(home, lines)  # the keyring may be missing
-    precious = name in IRREPLACEABLE and env_file.in_use(home, name)
+        env_secrets.clear_values(home, lines)  # the keyring may be missing
+    precious = name in IRREPLACEABLE and env_secrets.in_use(home, name)
     if precious and readable.get(name, value) not in ("", value) and not force:
         raise CitadelleError(
             f"{name} ne se remplace pas ainsi : {IRREPLACEABLE[name]}. Rien n'a été écrit. Pour "
             "remettre la valeur que le cluster connaît, ajoutez --force."
         )
     values = readable | {name: value}
-    if values.keys() >= {*lines.values, *env_file.NO_DEFAULT}:
+    if values.keys() >= {*lines.values, *env_secrets.NO_DEFAULT}:
         converted = migration.convert(home, lines, values).values
         env_file.parse(env_file.with_defaults(converted), lines.numbers)
     env.store(home, ring, {name: value} | _kept_backup_keys(home, readable, name, value, force))

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from citadelle.apply import bootstrap
 from citadelle.apply.degraded import withdrawn_access
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, applied_inputs
 from citadelle.base.progress import Steps, warn
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery, disk_checks, images
@@ -25,7 +25,7 @@ def deliver(cluster: Cluster, steps: Steps, nodes: Sequence[str]) -> Sequence[st
     record = applied.read(cluster, assessment.remote_etcd_members(topology))
     if not record:
         return ()
-    if different := applied.changes(record.inputs, applied.inputs(cluster)):
+    if different := applied_inputs.changes(record.inputs, applied_inputs.inputs(cluster)):
         warning = (
             f"Ce poste a des changements non appliqués ({', '.join(one.name for one in different)})"
             " : le centre revient avec ses anciens fichiers. Lancez « invoke up » aussitôt après."

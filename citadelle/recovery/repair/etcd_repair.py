@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from citadelle.apply import bootstrap
 from citadelle.apply.components import etcd_member
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
@@ -138,7 +138,7 @@ def _refuse_other_files(cluster: Cluster) -> None:
     with ignoring(CitadelleError):
         record = applied.read(cluster)
     if record:
-        if problem := applied.conflict(cluster, record, FORCE):
+        if problem := conflicts.conflict(cluster, record, FORCE):
             raise CitadelleError(problem)
     elif found := sorted({*_other_files(cluster), *_other_declarations(cluster)}):
         raise CitadelleError(

@@ -12,7 +12,7 @@ from citadelle.apply import bootstrap
 from citadelle.apply.checks import refusals
 from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.plan import planner
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.backup import backups, export, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base import shell
@@ -110,7 +110,7 @@ def _check(cluster: Cluster) -> None:
     if cluster.topology.absence.names:
         refusals.check(cluster, planner.make(cluster))
     preflight.check(cluster)
-    applied.refuse_older(cluster)
+    conflicts.refuse_older(cluster)
 
 
 def _announce(copy: Copy, request: Request, moment: datetime) -> None:

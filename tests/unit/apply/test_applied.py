@@ -10,7 +10,7 @@ import pytest
 
 from citadelle import pki
 from citadelle.apply.plan import desired, planner
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, applied_inputs, conflicts, recording, workstation
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
@@ -25,7 +25,7 @@ def etcd(monkeypatch):
     """Keep the applied records in a list instead of etcd."""
     kept = []
     monkeypatch.setattr(applied, "read", lambda _: kept[-1] if kept else None)
-    monkeypatch.setattr(applied, "_write", lambda _, record: kept.append(record))
+    monkeypatch.setattr(applied, "write", lambda _, record: kept.append(record))
     return kept
 
 
@@ -46,7 +46,7 @@ def apply(home, only="", **variables):
     """Change .env, and record it as applied."""
     if variables:
         env.change(home, variables)
-    applied.record(Cluster.load(home), only)
+    recording.record(Cluster.load(home), only)
 
 
 def test_only_an_up_to_date_workstation_may_apply(homes):
@@ -63,7 +63,7 @@ def test_only_an_up_to_date_workstation_may_apply(homes):
 
 def test_files_from_a_vault_may_be_edited_before_applying(homes):
     """Files imported from the vault may be edited before they are first applied."""
-    applied.adopt(homes[1])
+    workstation.adopt(homes[1])
 
     apply(homes[1], LOG_DAYS="30")
 
@@ -72,17 +72,17 @@ def test_force_lasts_one_command(homes):
     """A forced command that records nothing must not authorise the next one."""
     first, second = homes
     apply(first, LOG_DAYS="30")
-    with applied.overwriting(second):
+    with conflicts.overwriting(second):
         pass
     with pytest.raises(CitadelleError):
         apply(second)
-    with applied.overwriting(second):
+    with conflicts.overwriting(second):
         apply(second)
 
 
 def test_renewal_does_not_record_pending_changes(homes, etcd):
     """A renewal leaves pending changes unrecorded, and they can still be applied afterwards."""
-    apply(homes[0], applied.CERTIFICATES, LOG_DAYS="30")
+    apply(homes[0], applied_inputs.CERTIFICATES, LOG_DAYS="30")
     assert etcd[-1].inputs["LOG_DAYS"] == "365"
 
     apply(homes[0])
@@ -94,7 +94,7 @@ def test_older_certificates_are_refused(homes):
     first, second = map(Cluster.load, homes)
     later = datetime.now(UTC) + timedelta(days=70)
     pki.ensure(first, later)
-    apply(first.home, applied.CERTIFICATES)
+    apply(first.home, applied_inputs.CERTIFICATES)
 
     with pytest.raises(CitadelleError, match="invoke certs"):
         apply(second.home)
@@ -182,14 +182,14 @@ def test_record_without_these_keys_accepts_the_unchanged_folder(homes, etcd, mon
     """Earlier releases did not record them; the first change adds them."""
     home = homes[0]
     home.databases.write_text(DECLARED % ("", ""))
-    former = applied.inputs(Cluster.load(home))
+    former = applied_inputs.inputs(Cluster.load(home))
     home.databases.write_text(DECLARED % ("access: closed, reuse_sessions: oui", "login: non"))
     with monkeypatch.context() as earlier:
-        earlier.setattr(applied, "inputs", lambda _: former)
+        earlier.setattr(applied_inputs, "inputs", lambda _: former)
         apply(home)
     etcd[-1] = replace(etcd[-1], version=version)
 
-    apply(home, applied.CERTIFICATES)
+    apply(home, applied_inputs.CERTIFICATES)
     apply(home)
 
     assert etcd[-1].inputs == former | {

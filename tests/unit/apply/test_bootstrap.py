@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.apply import bootstrap
 from citadelle.apply.components import network_changes
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -23,7 +23,7 @@ def recorded_steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     found: list[str] = []
     monkeypatch.setattr(bootstrap, "_running", lambda _: set())
     monkeypatch.setattr(preflight, "check", lambda *_: None)
-    monkeypatch.setattr(applied, "refuse_older", lambda *_: None)
+    monkeypatch.setattr(conflicts, "refuse_older", lambda *_: None)
     monkeypatch.setattr(image_build, "fetch_running", lambda *_: None)
     monkeypatch.setattr(image_build, "build", lambda *_: None)
     monkeypatch.setattr(bootstrap.etcd_version, "check_image", lambda _: None)

@@ -1,6 +1,6 @@
 """Test that ``databases.yml`` gives the inputs that released versions have stored."""
 
-from citadelle.apply.record import applied, catalog_inputs
+from citadelle.apply.record import applied_inputs, catalog_inputs
 from citadelle.model.catalog import catalog_file
 
 DECLARED = """
@@ -69,4 +69,4 @@ def test_identity_is_the_released_one():
     found = catalog_inputs.inputs(catalog_file.parse(DECLARED))
     found["base dpi, session_state"] = "refus"  # that release's sample had this key too
 
-    assert applied._identity(found) == RELEASED_IDENTITY
+    assert applied_inputs.identity(found) == RELEASED_IDENTITY

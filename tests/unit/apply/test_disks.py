@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from citadelle.apply.plan.actions import Change, Kind
+from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.diff import plan
+from citadelle.apply.record.change import Change
 from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine

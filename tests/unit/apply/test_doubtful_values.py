@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply.record import applied, catalog_inputs
+from citadelle.apply.record import applied, applied_inputs, catalog_inputs, doubtful_values
 from citadelle.base.errors import CitadelleError
 from citadelle.model.validation import doubts, inventory_rules
 from tests.unit import factory
@@ -30,8 +30,8 @@ def test_new_value_is_refused_and_an_applied_one_gets_a_warning(typed, inputs, w
     cluster = factory.cluster(**typed)
 
     with pytest.raises(CitadelleError, match=words):
-        applied.refuse_doubtful(cluster, record({}))
-    applied.refuse_doubtful(cluster, record(inputs))
+        doubtful_values.refuse_doubtful(cluster, record({}))
+    doubtful_values.refuse_doubtful(cluster, record(inputs))
     (warning,) = doubts.warnings(cluster.settings)
     assert words in warning
     assert warning in inventory_rules.warnings(cluster.topology)
@@ -48,11 +48,11 @@ def test_new_value_is_refused_and_an_applied_one_gets_a_warning(typed, inputs, w
 def test_dot_that_may_separate_thousands_is_refused_with_both_readings(monkeypatch, typed):
     cluster = factory.cluster(**typed)
     inputs = catalog_inputs.inputs(cluster.settings.declared) | typed
-    monkeypatch.setattr(applied, "inputs", lambda _cluster: inputs)
+    monkeypatch.setattr(applied_inputs, "inputs", lambda _cluster: inputs)
 
     with pytest.raises(CitadelleError, match=r"écrivez 2000 ou 2\.00\b"):
-        applied.refuse_doubtful(cluster, record({}))
-    applied.refuse_doubtful(cluster, record(inputs))
+        doubtful_values.refuse_doubtful(cluster, record({}))
+    doubtful_values.refuse_doubtful(cluster, record(inputs))
 
 
 @pytest.mark.parametrize("value", ["1.1", "0.125", "1.25", "1.1250"])

@@ -4,7 +4,7 @@ import pytest
 
 from citadelle.apply import bootstrap
 from citadelle.apply.checks import first_start
-from citadelle.apply.record import applied
+from citadelle.apply.record import workstation
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import pgbackrest
@@ -43,7 +43,7 @@ def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monk
     monkeypatch.setattr(bootstrap, "_running", lambda _: set())
     monkeypatch.setattr(bootstrap.disk_moves, "resume", lambda *_: False)
     monkeypatch.setattr(bootstrap, "prepare", lambda *_: pytest.fail("The cluster was started."))
-    applied.adopt(cluster.home)
+    workstation.adopt(cluster.home)
 
     with refused():
         bootstrap.up(cluster)
@@ -51,7 +51,7 @@ def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monk
 
 def test_vault_of_a_cluster_that_has_its_data_is_accepted(cluster, monkeypatch):
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: {"pg2"})
-    applied.adopt(cluster.home)
+    workstation.adopt(cluster.home)
 
     first_start.check_volumes(cluster)
 
@@ -73,7 +73,7 @@ def test_backups_show_a_former_cluster_to_a_folder_without_a_record(cluster, mon
 
 
 def test_destroy_allows_a_new_cluster(cluster):
-    applied.adopt(cluster.home)
-    applied.forget(cluster.home)
+    workstation.adopt(cluster.home)
+    workstation.forget(cluster.home)
 
     start(cluster)

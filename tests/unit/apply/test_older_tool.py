@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle import pki
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, applied_inputs, conflicts, recording
 from citadelle.base import release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import HOME_VARIABLE, Home
@@ -44,7 +44,7 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(applied.containers, "observe", lambda _: (found.containers, {}))
     monkeypatch.setattr(applied, "owned", lambda *_: found.volumes)
     monkeypatch.setattr(release, "current", lambda: release.Release(found.tool, None))
-    applied.record(found.cluster)
+    recording.record(found.cluster)
     found.tool = "1.9.0"
     return found
 
@@ -62,8 +62,8 @@ def test_older_tool_may_only_take_a_backup(site):
     assert takes_lock("backup")
     with pytest.raises(CitadelleError, match=REFUSAL):
         takes_lock("restore")
-    with applied.overwriting(site.cluster.home), pytest.raises(CitadelleError, match=REFUSAL):
-        applied.record(site.cluster)
+    with conflicts.overwriting(site.cluster.home), pytest.raises(CitadelleError, match=REFUSAL):
+        recording.record(site.cluster)
 
 
 def test_older_tool_is_refused_on_a_stopped_cluster(site):
@@ -83,8 +83,8 @@ def test_record_without_a_version_is_read(site):
     site.kvs = [{"value": base64.b64encode(json.dumps(old).encode())}]
 
     assert takes_lock("up")
-    applied.record(site.cluster, applied.CERTIFICATES)
+    recording.record(site.cluster, applied_inputs.CERTIFICATES)
     assert applied.read(site.cluster) == applied.Record(**old)
-    applied.record(site.cluster)
+    recording.record(site.cluster)
     assert applied.read(site.cluster) == applied.Record(**old, version="1.9.0")
     assert takes_lock("up")

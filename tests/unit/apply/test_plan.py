@@ -9,9 +9,10 @@ import pytest
 
 from citadelle import pki
 from citadelle.apply.plan import desired, rollout
-from citadelle.apply.plan.actions import Change, Kind
+from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.rollout import Scope
+from citadelle.apply.record.change import Change
 from citadelle.base.workspace import Home
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.problem import Problem, ProblemKind

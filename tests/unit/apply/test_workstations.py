@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, conflicts
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd_users
@@ -35,7 +35,7 @@ def test_cluster_that_another_operator_changed(
     monkeypatch.setattr(Patroni, "major", lambda *_: major)
 
     with pytest.raises(CitadelleError, match=said) if said else nullcontext():
-        applied.refuse_older(certified_cluster)
+        conflicts.refuse_older(certified_cluster)
 
 
 def test_images_that_run_are_not_made_anew(

@@ -9,7 +9,7 @@ import pytest
 from invoke import Program
 
 from citadelle.apply import executor
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.backup import vault
 from citadelle.base.workspace import HOME_VARIABLE, Home
 from citadelle.commands import rolling, shared
@@ -29,7 +29,7 @@ def home(tmp_path, monkeypatch):
     """Return a folder of release 1.4.0, in which the commands run."""
     home = home_of(FORMAT_7, tmp_path / "site")
     monkeypatch.setenv(HOME_VARIABLE, str(home.path))
-    monkeypatch.setattr(applied, "refuse_older_tool", lambda _: None)
+    monkeypatch.setattr(conflicts, "refuse_older_tool", lambda _: None)
     return home
 
 

@@ -17,7 +17,7 @@ from invoke.exceptions import Exit
 import tasks
 from citadelle import pki
 from citadelle.apply.components import teardown
-from citadelle.apply.record import applied
+from citadelle.apply.record import conflicts
 from citadelle.base.errors import BusyError
 from citadelle.base.needs import LOADER
 from citadelle.base.waiting import wait_until
@@ -188,7 +188,7 @@ def test_last_step_of_a_load_waits_and_never_refuses_an_urgent_command(team, mon
 def test_only_an_operator_on_a_terminal_is_asked(team, monkeypatch):
     stopped, down = [], tasks.namespace["down"]
     monkeypatch.setenv(HOME_VARIABLE, str(team.here.path))
-    monkeypatch.setattr(applied, "refuse_older_tool", lambda _: None)
+    monkeypatch.setattr(conflicts, "refuse_older_tool", lambda _: None)
     monkeypatch.setattr(teardown, "down", stopped.append)
     down(Context())
     keyboard, terminal = pty.openpty()

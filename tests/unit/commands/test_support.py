@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 from invoke import Context, Exit
 
-from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.record.change import Change
 from citadelle.base import redaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT

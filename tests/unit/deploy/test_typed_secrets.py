@@ -21,7 +21,7 @@ from citadelle.base.workspace import ROOT, Home
 from citadelle.databases import accounts
 from citadelle.deploy import compose, render, secret_scan
 from citadelle.model import env
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_secrets
 from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.roles import Role
@@ -47,7 +47,7 @@ class Typed:
     """A cluster all of whose secrets have one shape."""
 
     def __init__(self, shape: str) -> None:
-        names = enumerate(env_file.SECRETS)
+        names = enumerate(env_secrets.SECRETS)
         self.secrets = {name: f"{shape[:12]}{n:02}{shape[12:]}" for n, name in names}
         self.cluster = factory.cluster(**self.secrets)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply.record import applied
+from citadelle.apply.record import workstation
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -31,7 +31,7 @@ def test_folder_has_a_cluster_from_up_to_destroy(certified, monkeypatch):
     files.replace(certified.applied, b"digest")
     assert own_cluster.is_deployed(certified)
 
-    applied.forget(certified)
+    workstation.forget(certified)
     assert not own_cluster.is_deployed(certified)
 
 

@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file, migration
+from citadelle.model.env import env_file, env_lines, migration
 from citadelle.model.parsing import passwords
 from citadelle.model.settings import FIELDS
 from citadelle.model.validation import inventory_rules
@@ -45,7 +45,7 @@ def comment_above(name: str) -> str:
 
 
 def test_example_lists_the_settings_in_order() -> None:
-    assert list(dotenv_values(env.EXAMPLE)) == [env_file.FORMAT_VARIABLE, *FIELDS]
+    assert list(dotenv_values(env.EXAMPLE)) == [env_lines.FORMAT_VARIABLE, *FIELDS]
 
 
 @pytest.mark.parametrize("name", FIELDS)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines
 from tests.unit.env_files import write_env
 
 
@@ -96,13 +96,13 @@ def test_file_that_is_not_text(tmp_path: Path) -> None:
 @pytest.mark.parametrize("quote", ["", "'", '"'])
 @pytest.mark.parametrize("value", [r"CHU\relais", r"CHU\nagios\test\admin\backup\ftp\vm"])
 def test_backslash_of_a_windows_account_is_kept(name: str, quote: str, value: str) -> None:
-    found = env_file.parse_lines(f"{name}={quote}{value}{quote}  # le relais\n")
+    found = env_lines.parse_lines(f"{name}={quote}{value}{quote}  # le relais\n")
 
     assert found.values == {name: value}
 
 
 def test_doubled_backslash_between_quotes_is_one() -> None:
-    found = env_file.parse_lines(r'ALERT_MAIL_USER="CHU\\relais"')
+    found = env_lines.parse_lines(r'ALERT_MAIL_USER="CHU\\relais"')
 
     assert found.values == {"ALERT_MAIL_USER": r"CHU\relais"}
 

@@ -16,7 +16,7 @@ from citadelle.base.workspace import Home
 from citadelle.model import catalog_edit, env
 from citadelle.model.catalog import catalog_file
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import encryption, env_file, migration, one_secret
+from citadelle.model.env import encryption, env_file, env_lines, env_secrets, migration, one_secret
 from citadelle.model.env.migration import session_state, steps
 from tests import team
 from tests.unit.former_homes import (
@@ -89,7 +89,7 @@ def secrets_in(home, content):
 
 
 def test_example_and_last_step_have_the_current_format():
-    assert env_file.parse_lines(env.EXAMPLE.read_text()).format == env_file.FORMAT
+    assert env_lines.parse_lines(env.EXAMPLE.read_text()).format == env_file.FORMAT
     assert max(steps.STEPS) == env_file.FORMAT
 
 
@@ -121,7 +121,7 @@ def test_untouched_file_gets_the_defaults_of_a_new_one(tmp_path, release):
     values = env_file.read(home.env_file).values
 
     for name, default in env_file.defaults().items():
-        expected = stored.get(name, values[name]) if name in env_file.SECRETS else default
+        expected = stored.get(name, values[name]) if name in env_secrets.SECRETS else default
         assert values[name] == expected, name
 
 
@@ -437,7 +437,7 @@ def test_missing_variable_can_be_changed(tmp_path):
     assert Cluster.load(home).settings.extra_databases == ("dossiers",)
 
 
-@pytest.mark.parametrize("name", env_file.NO_DEFAULT)
+@pytest.mark.parametrize("name", env_secrets.NO_DEFAULT)
 def test_secret_in_use_is_never_drawn_again(tmp_path, name):
     """A missing secret or cluster name is an error, since a new one would not match the cluster."""
     home = home_of(FORMAT_2, tmp_path)

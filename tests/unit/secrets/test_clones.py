@@ -6,7 +6,7 @@ import shutil
 import pyrage
 import pytest
 
-from citadelle.apply.record import applied
+from citadelle.apply.record import applied, recording, workstation
 from citadelle.audit.controls import secrets as controls
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
@@ -286,19 +286,19 @@ def test_outdated_clone_is_refused_until_it_pulls(
     """A pull is enough, even with a change of one's own; a clone that is behind is refused."""
     etcd, first = [], encrypted_cluster.home
     monkeypatch.setattr(applied, "read", lambda _: etcd[-1] if etcd else None)
-    monkeypatch.setattr(applied, "_write", lambda _, record: etcd.append(record))
+    monkeypatch.setattr(applied, "write", lambda _, record: etcd.append(record))
 
     def apply(home, **variables):
-        applied.follow_pull(home)
+        workstation.follow_pull(home)
         env.change(home, variables)
-        applied.record(Cluster.load(home))
+        recording.record(Cluster.load(home))
 
     apply(first)
     compose.write(encrypted_cluster)
     team.publish(first, tmp_path / "origine")
     second = team.clone(tmp_path / "origine", tmp_path / "second")
     bob.acts(monkeypatch)
-    applied.follow_pull(second)
+    workstation.follow_pull(second)
     assert (second.build / "compose.yaml").read_text() == (first.build / "compose.yaml").read_text()
     apply(second, HAPROXY_ADMIN_PASSWORD=NEW)
     compose.write(Cluster.load(second))

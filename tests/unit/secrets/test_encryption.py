@@ -13,7 +13,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import secret_scan
 from citadelle.model import env
-from citadelle.model.env import encryption, env_file, keyring, one_secret, private_files
+from citadelle.model.env import (
+    encryption,
+    env_file,
+    env_secrets,
+    keyring,
+    one_secret,
+    private_files,
+)
 from citadelle.model.env.keyring import Form
 from citadelle.pki import store
 from tests import team
@@ -46,7 +53,7 @@ def test_decryption_restores_the_same_bytes(
     )
     changed = {old.partition(b"=")[0].decode() for old, new in lines if old != new}
 
-    assert changed == {*env_file.SECRETS, "ALERT_WEBHOOK_TOKEN", "DEBIAN_MIRROR"}
+    assert changed == {*env_secrets.SECRETS, "ALERT_WEBHOOK_TOKEN", "DEBIAN_MIRROR"}
     assert team.leaks(plain_home.path, patterns) == []
     assert read_secrets(plain_home) == read_secrets(plain_template)
     bob.acts(monkeypatch)
@@ -336,7 +343,7 @@ def test_removed_operator_reads_nothing_new(home, plain_template, bob, monkeypat
     home.keyring.write_bytes(old_file)
     with pytest.raises(CitadelleError) as error:
         read_secrets(home)
-    assert str(error.value).count("venue d'un autre dossier") == len(env_file.SECRETS) + 2
+    assert str(error.value).count("venue d'un autre dossier") == len(env_secrets.SECRETS) + 2
 
 
 def test_nobody_is_locked_out(plain_home, alice, bob, carole):

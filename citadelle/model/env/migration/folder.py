@@ -8,7 +8,7 @@ from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines, env_secrets
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology import inventory
 
@@ -68,7 +68,7 @@ class Folder:
         try:
             return FIELDS[name].metadata["parse"](text)
         except ValueError as problem:
-            where = env_file.where([name], self.numbers)
+            where = env_lines.where([name], self.numbers)
             raise CitadelleError(f".env : {name} : {problem}{where}") from None
 
     def inventory(self) -> inventory.Inventory:
@@ -79,7 +79,7 @@ class Folder:
 
     def assign(self, name: str, value: str, effect: str) -> None:
         """Give a variable a value."""
-        shown = HIDDEN if name in env_file.SECRETS else value
+        shown = HIDDEN if name in env_secrets.SECRETS else value
         self.notes.append(Note(name, self.values.get(name), shown, effect))
         self.values[name] = value
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 
-from citadelle.model.env import env_file, generation
+from citadelle.model.env import env_secrets, generation
 from citadelle.model.env.migration.folder import Folder
 from citadelle.model.topology import PUBLISHED
 
@@ -34,10 +34,10 @@ def convert(folder: Folder) -> None:
         folder.assign_default(
             CLIENT_LIMIT, "Cette limite compte les deux HAProxy ensemble, et suit les connexions."
         )
-    for name in env_file.BACKUP_PLANE_SECRETS:
+    for name in env_secrets.BACKUP_PLANE_SECRETS:
         # Nothing can deliver these before they are written: that needs a CA, which `invoke certs`
         # issues after the conversion.
-        if name not in folder.values and not env_file.in_use(folder.home, name):
+        if name not in folder.values and not env_secrets.in_use(folder.home, name):
             effect = "Ce secret est tiré au hasard : lancez ensuite « invoke vault.export »."
             folder.assign(name, generation.generate_secret(), effect)
             folder.drawn.add(name)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from citadelle.base.workspace import Home
 from citadelle.model.catalog import catalog_file
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines, env_secrets
 from citadelle.model.env.migration import steps
 from citadelle.model.env.migration.folder import Folder
 from citadelle.model.settings import FIELDS
@@ -24,8 +24,8 @@ def read(home: Home) -> Folder:
         CitadelleError: when a file cannot be read, or a secret in use is missing.
     """
     lines = env_file.read(home.env_file)
-    folder = convert(home, lines, env_file.clear_values(home, lines))
-    env_file.refuse_lost(home.env_file, FIELDS.keys() - folder.values.keys())
+    folder = convert(home, lines, env_secrets.clear_values(home, lines))
+    env_secrets.refuse_lost(home.env_file, FIELDS.keys() - folder.values.keys())
     return folder
 
 
@@ -34,7 +34,7 @@ def databases_text(home: Home) -> str:
     return read(home).databases if is_needed(home) else catalog_file.text(home.databases)
 
 
-def convert(home: Home, lines: env_file.Lines, values: Mapping[str, str]) -> Folder:
+def convert(home: Home, lines: env_lines.Lines, values: Mapping[str, str]) -> Folder:
     """Run the steps that the format of ``lines`` lacks; ``values`` are their values in clear."""
     env_text = env_file.text(home.env_file)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable
 
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, env_lines, env_secrets
 from citadelle.model.env.migration import archive_numbers, format_1, session_state
 from citadelle.model.env.migration.folder import Folder
 from citadelle.model.settings.rules import BESIDE_MB, SESSION_MB
@@ -116,7 +116,7 @@ def _keep_the_mail_greeting(folder: Folder) -> None:
 
 def _move_hiding_comments(folder: Folder) -> None:
     """Keep a list as it was applied; its comment goes to a line of its own when it is written."""
-    for name in env_file.parse_lines(folder.env_text).hiding:
+    for name in env_lines.parse_lines(folder.env_text).hiding:
         folder.assign(
             name,
             folder.values[name],
@@ -146,7 +146,7 @@ def _fit_new_variables(folder: Folder) -> None:
 def add_defaults(folder: Folder) -> None:
     """Give its default to each variable that the steps have left absent."""
     for name in env_file.defaults():
-        if name not in folder.values and name not in env_file.NO_DEFAULT:
+        if name not in folder.values and name not in env_secrets.NO_DEFAULT:
             folder.assign_default(name, "C'est la valeur par défaut, que .env.example explique.")
 
 

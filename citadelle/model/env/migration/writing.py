@@ -17,7 +17,14 @@ from pathlib import Path
 from citadelle.base import files
 from citadelle.base.workspace import Home
 from citadelle.model.catalog import catalog_file
-from citadelle.model.env import encrypted_values, env_file, generation, keyring
+from citadelle.model.env import (
+    encrypted_values,
+    env_file,
+    env_lines,
+    env_secrets,
+    generation,
+    keyring,
+)
 from citadelle.model.env.keyring import Keyring
 from citadelle.model.env.migration import reading
 from citadelle.model.env.migration.folder import Folder, Note
@@ -59,14 +66,14 @@ def write(home: Home) -> Path:
 def _env_text(folder: Folder) -> str:
     """Return the new ``.env``, in which an unchanged variable keeps its line."""
     lines = env_file.read(folder.home.env_file)
-    before = env_file.clear_values(folder.home, lines)
+    before = env_secrets.clear_values(folder.home, lines)
     ring = keyring.load(folder.home)
-    changed = {env_file.FORMAT_VARIABLE: str(env_file.FORMAT)}
+    changed = {env_lines.FORMAT_VARIABLE: str(env_file.FORMAT)}
     for name, value in folder.values.items():
         if before.get(name) != value or name in lines.hiding:
             changed[name] = encrypted_values.encrypt(ring, name, value) if ring else value
-    text = env_file.remove_values(folder.env_text, before.keys() - folder.values.keys())
-    text = env_file.replace_values(text, changed, comments=True)
+    text = env_lines.remove_values(folder.env_text, before.keys() - folder.values.keys())
+    text = env_lines.replace_values(text, changed, comments=True)
     return generation.appended(text, {name: changed[name] for name in changed.keys() - before})
 
 
@@ -106,12 +113,12 @@ def recode_former(home: Home, ring: Keyring, *, encrypted: bool) -> None:
     for path in home.former_formats.glob(f"*/{home.env_file.name}"):
         text = text_files.read_text(path, env_file.LARGEST_BYTES)
         lines = []
-        for name, stored in env_file.parse_lines(text).values.items():
+        for name, stored in env_lines.parse_lines(text).values.items():
             value = stored
             with suppress(ValueError):  # a damaged ciphertext stays as it is
                 if encrypted_values.is_encrypted(stored):
                     value = encrypted_values.decrypt(ring, name, stored)[0]
                 if encrypted:
                     value = encrypted_values.encrypt(ring, name, value)
-            lines.append(f"{env_file.format_line(name, value)}\n")
+            lines.append(f"{env_lines.format_line(name, value)}\n")
         _replace(path, "".join(lines).encode(), 0o600)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from citadelle.apply import bootstrap
 from citadelle.apply.components import (
     dynamic_config,
+    lifecycle,
     readiness,
     reload,
     teardown,
@@ -17,6 +17,7 @@ from citadelle.apply.nodes import node_maintenance, node_restart
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.state import access_rules
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
@@ -91,7 +92,7 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             reload.run(cluster, batch)
             if any(reloadable.PARAMETERS in reloaded.files for reloaded in batch):
                 reload.reconnect(cluster)
-            rules = set(withdrawn_access.FILES.values())
+            rules = set(access_rules.FILES.values())
             if any(rules.intersection(reloaded.files) for reloaded in batch):
                 withdrawn_sessions.end(cluster.topology, Patroni(cluster).require_leader())
         elif action.kind is Kind.SQL:
@@ -106,7 +107,7 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             teardown.release_vip([cluster.topology.container(action.target)])
             engine.containers.remove(cluster.topology.container(action.target))
         else:
-            bootstrap.start_only(cluster, action.containers)
+            lifecycle.start_only(cluster, action.containers)
 
 
 def _apply_sql(cluster: Cluster, report: Callable[[str], None]) -> None:

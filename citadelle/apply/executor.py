@@ -19,9 +19,9 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import bootstrap, dispatch, finishing, rounds
+from citadelle.apply import dispatch, finishing, rounds
 from citadelle.apply.checks import ldap_check, libraries, plan_checks, refusals
-from citadelle.apply.components import readiness
+from citadelle.apply.components import installation, lifecycle, readiness
 from citadelle.apply.degraded import access_changes, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.nodes import disk_moves
@@ -120,7 +120,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     """Compute and check the plan, touching nothing; raise CitadelleError if it must not run."""
     pki.require(cluster)
     if scope.node:
-        bootstrap.require_known(cluster.topology, scope.node)
+        lifecycle.require_known(cluster.topology, scope.node)
         if not cluster.topology.is_present(scope.node):
             raise refusals.error(
                 cluster.topology, f"{scope.node} ne redémarre pas : « invoke status »"
@@ -179,7 +179,7 @@ def _approved(operation: OperationContext, plan: Plan, approve: Approve) -> Plan
     approve(plan)
     if plan.of(Kind.REINDEX) or not reindexing.has_new_image(plan):
         return plan
-    bootstrap.build_images(operation.cluster, operation.steps)
+    installation.build_images(operation.cluster, operation.steps)
     plan = reindexing.added(plan)
     if plan.of(Kind.REINDEX):
         approve(plan)

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from citadelle import pki
 from citadelle.apply.components import etcd_member, readiness, withdrawn_sessions
 from citadelle.apply.degraded import access_changes
-from citadelle.apply.nodes import disk_moves
+from citadelle.apply.nodes import disk_moves, node_maintenance
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING
-from citadelle.apply.procedures import maintenance
 from citadelle.apply.record import conflicts, recording
 from citadelle.backup import backups
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.clients import etcd_users
 from citadelle.databases import access, collations
 from citadelle.deploy import compose
 from citadelle.deploy.images import freshness
 from citadelle.model.cluster import Cluster
-from citadelle.observe import status
+from citadelle.observe import absence, show, status
 from citadelle.observe.snapshot import Status
 
 
@@ -72,7 +72,7 @@ def finish(operation: OperationContext, plan: Plan) -> Status | None:
     if postgres_is_current and not _has_current_backup(cluster, observed_status):
         backups.open_repository(cluster, steps)
         backups.ensure_first(cluster, steps)
-    maintenance.end_if_replaced(operation, health.maintenance)
+    node_maintenance.end_if_replaced(operation, health.maintenance)
     if health.better_etcd_leader:
         etcd_member.place_leader(cluster, steps)
     if not pending:
@@ -107,3 +107,18 @@ def _has_current_backup(cluster: Cluster, observed_status: Status) -> bool:
     if not (repository and repository.backups):
         return False
     return repository.backups[-1].version == cluster.settings.pg_major
+
+
+def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
+    """Show members, roles and addresses, then how long everything took."""
+    console.print(show.cluster(seen := seen or status.observe(cluster)))
+    total = sum(seconds for _, seconds in steps.durations)
+    authority = pki.clients_file(cluster.home).relative_to(cluster.home.path)
+    closed = seen.access_problems()
+    verdict = (
+        f"Fini en {total:.0f} s, mais des accès sont fermés" if closed else f"Prêt en {total:.0f} s"
+    )
+    console.print(f"{verdict}. Autorité des clients : {authority}")
+    warn(*absence.notes(cluster.topology))
+    for problem in closed:
+        console.print(f"[red]✘[/] {plain(problem)}", soft_wrap=True)

@@ -7,6 +7,7 @@ from functools import partial
 
 from citadelle.apply import bootstrap, dispatch
 from citadelle.apply.checks import libraries
+from citadelle.apply.components import installation
 from citadelle.apply.degraded import access_changes
 from citadelle.apply.nodes import disk_moves, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -26,7 +27,7 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     cluster, steps = operation.cluster, operation.steps
     if plan.of(Kind.MOVE):
         operations.check(cluster, operations.Step.APPLY)
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
         node_moves.run(cluster, steps)
         return scope
 
@@ -56,7 +57,7 @@ def _replace_all(operation: OperationContext, action: Action) -> None:
     """Replace every container at once, which interrupts the service."""
     cluster, steps = operation.cluster, operation.steps
     if action.changes:
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
         # Leave a marker: after compose.env is rewritten, nothing else shows that the old and the
         # new containers are incompatible.
         environment = compose.env_file(compose.wanted(cluster))
@@ -68,7 +69,7 @@ def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:
     """Validate and record the new configuration, then run the plan's actions in order."""
     cluster, steps = operation.cluster, operation.steps
     if not plan.online or plan.observed.edition != images.current_edition():
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
     _validate(operation, plan)
     recording.record(cluster)
     compose.write(cluster)
@@ -85,10 +86,10 @@ def _require_libraries(operation: OperationContext, plan: Plan) -> None:
     starts = plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)
     if starts and libraries.changed(operation.cluster, plan.observed.record):
         # A start only validates PostgreSQL's files once it has replaced the other containers.
-        bootstrap.ensure_images(operation.cluster, operation.steps)
+        installation.ensure_images(operation.cluster, operation.steps)
         validate.settings(operation.cluster)
     if leader and rollout.new_image(plan.desired, plan.observed, leader):
-        bootstrap.build_images(operation.cluster, operation.steps)
+        installation.build_images(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
         libraries.check_new_image(operation.cluster, plan, leader)
 

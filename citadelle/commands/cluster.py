@@ -280,7 +280,7 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
 
     Retirez d'abord sa ligne de machines.yml. Refusé tant que quelque chose dépend de lui.
     """
-    from citadelle.apply import bootstrap
+    from citadelle.apply import finishing
     from citadelle.apply.procedures import leave
 
     def confirmed() -> None:
@@ -291,7 +291,7 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
     with handle_errors(), cluster_lock("node.remove"):
         cluster = current_cluster()
         steps = leave.remove(cluster, node, confirmed, discard_unlogged=discard_unlogged)
-        bootstrap.show_summary(cluster, steps)
+        finishing.show_summary(cluster, steps)
 
 
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})

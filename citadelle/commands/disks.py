@@ -79,7 +79,7 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
 
     Un disque neuf : le nœud repart vide. Un disque qui a déjà ses données : il les reprend.
     """
-    from citadelle.apply import bootstrap
+    from citadelle.apply.components import lifecycle
     from citadelle.apply.nodes import disk_moves
 
     def confirmed(lines: list[str]) -> None:
@@ -89,6 +89,6 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
 
     with handle_errors(), cluster_lock("disks.accept"):
         cluster = available_cluster()
-        bootstrap.require_known(cluster.topology, node)
+        lifecycle.require_known(cluster.topology, node)
         disk_moves.accept(cluster, node, confirmed)
         console.print("« invoke up » le démarre.")

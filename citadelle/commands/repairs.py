@@ -54,7 +54,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 )
 def etcd_repair(_c: Context, reset: bool = False, yes: bool = False, force: bool = False) -> None:
     """Rendre sa place à un etcd plein (NOSPACE), sans coupure."""
-    from citadelle.apply import bootstrap
+    from citadelle.apply import finishing
     from citadelle.recovery.repair import etcd_repair as etcd_repair_
 
     def confirmed(what: str) -> None:
@@ -72,7 +72,7 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False, force: bool
             warning = "Le service sera coupé, et etcd effacé."
             shared.settle_records(cluster)
             steps = etcd_repair_.reset(cluster, lambda: confirmed(warning), force=force)
-            bootstrap.show_summary(cluster, steps)
+            finishing.show_summary(cluster, steps)
         else:
             etcd_repair_.reclaim_space(cluster, foreign, Steps())
 

@@ -95,7 +95,7 @@ def restore(
     Avec --base NOM, seule cette base est remplacée. Quand tout est perdu, « --to dernier » revient
     au plus récent.
     """
-    from citadelle.apply import bootstrap
+    from citadelle.apply import finishing
     from citadelle.backup import backups, former_repositories
     from citadelle.recovery.access import report
     from citadelle.recovery.restore import in_place, one_database, side_copy
@@ -141,7 +141,7 @@ def restore(
             steps = Steps()
             confirmed = partial(_confirm, cluster, agreed=agreed)
             report.show(in_place.run(cluster, request, confirmed, steps))
-            bootstrap.show_summary(cluster, steps)
+            finishing.show_summary(cluster, steps)
 
 
 def _needs_row(base: str, *, aside: bool, plan: bool) -> str:

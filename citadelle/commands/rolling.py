@@ -120,13 +120,13 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
 
 def _without(cluster: Cluster, typed: str) -> Cluster:
     """Return the cluster in which the nodes of --without are absent."""
-    from citadelle.apply import bootstrap
+    from citadelle.apply.components import lifecycle
     from citadelle.clients.patroni import Patroni
     from citadelle.observe import absence
 
     nodes = typed.lower().replace(",", " ").split()
     for node in nodes:
-        bootstrap.require_known(cluster.topology, node)
+        lifecycle.require_known(cluster.topology, node)
     if nodes and (leader := Patroni(cluster).leader()) in nodes:
         raise CitadelleError(f"--without : {leader} est le primaire (« invoke switchover »).")
     return absence.excluding(cluster, nodes)
@@ -197,7 +197,7 @@ def up(
     annoncée, et confirmée sur un terminal ; un accès retiré demande --yes à un script.
     """
     from citadelle import pki
-    from citadelle.apply import bootstrap, executor
+    from citadelle.apply import executor, finishing
     from citadelle.apply.components import teardown
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.procedures import backup_key, revert
@@ -239,7 +239,7 @@ def up(
         warn(*work.notes)
         seen = seen or status.observe(cluster)
         drift.show([d for d in (*work.drift, *seen.runtime_drift) if d.repair is not Repair.NEVER])
-        bootstrap.show_summary(cluster, work.steps, seen)
+        finishing.show_summary(cluster, work.steps, seen)
 
 
 @task(

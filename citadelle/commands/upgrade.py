@@ -83,7 +83,7 @@ def upgrade(
     Exemples : invoke upgrade --to 18 --rehearse
     invoke upgrade --to 18
     """
-    from citadelle.apply import bootstrap
+    from citadelle.apply import finishing
     from citadelle.observe import operations
     from citadelle.recovery.upgrade import upgrade as upgrade_
 
@@ -113,4 +113,4 @@ def upgrade(
             change = upgrade_.keep(cluster)
             console.print(f"{change.kept} : données de PostgreSQL {change.before} supprimées.")
         if (to and not rehearse) or back:
-            bootstrap.show_summary(current_cluster(), steps)
+            finishing.show_summary(current_cluster(), steps)

@@ -259,7 +259,7 @@ def write(cluster: Cluster) -> Path:
     """Write ``build/compose.yaml`` and its variables, ``build/compose.env``; neither has a secret.
 
     Call this only to apply them: they record what the cluster runs on, which the plan and
-    :mod:`citadelle.apply.bootstrap` compare with ``.env``.
+    a start compare with ``.env``.
     """
     environment = cluster.home.compose_env
     variables = wanted(cluster)

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from citadelle.apply import bootstrap
+from citadelle.apply.components import installation
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
@@ -73,7 +73,7 @@ def interrupt(home: Home, step: str) -> int:
 
 def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
     """The next `up` must not treat the etcd members that lack a volume as new members."""
-    bootstrap.ensure_images(cluster, Steps())
+    installation.ensure_images(cluster, Steps())
     compose.write(cluster)
     engine.cli.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
     assert preflight.nodes_with_data(cluster) == {"etcd1"}

@@ -10,8 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.components import etcd_member, lifecycle, readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
@@ -154,9 +153,9 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
     services, path = settled.topology.services(node), settled.home.build / "compose.yaml"
     definition = containers.inspected(settled)[f"{node}-net"].labels["definition"]
     try:
-        bootstrap.stop_in_order(settled, services, bootstrap.STOP_SECONDS)
+        lifecycle.stop_in_order(settled, services, lifecycle.STOP_SECONDS)
         path.write_text(path.read_text().replace(definition, "former"))
-        bootstrap.start_only(settled, services)
+        lifecycle.start_only(settled, services)
         compose.write(settled)
         readiness.wait_healthy(settled)
         if node in ETCD:
@@ -164,7 +163,7 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
         yield node
     finally:
         compose.write(settled)
-        bootstrap.start_only(settled, services)
+        lifecycle.start_only(settled, services)
 
 
 def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: str) -> None:

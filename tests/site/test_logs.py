@@ -15,7 +15,7 @@ import psycopg
 import pytest
 
 from citadelle.apply import bootstrap
-from citadelle.apply.components import readiness
+from citadelle.apply.components import lifecycle, readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
 from citadelle.base.waiting import wait_until
@@ -97,9 +97,9 @@ def _replace(cluster: Cluster) -> Cluster:
     done = invoke(cluster.home, "up", seconds=600)
     assert done.returncode == 0, done.stdout + done.stderr
     cluster = Cluster.load(cluster.home)
-    bootstrap.stop_in_order(cluster, others)
+    lifecycle.stop_in_order(cluster, others)
     engine.containers.remove(*map(cluster.topology.container, others))
-    bootstrap.start_only(cluster, others)
+    lifecycle.start_only(cluster, others)
     readiness.wait_healthy(cluster)
     assert not before & _identifiers(cluster, names)
     return cluster

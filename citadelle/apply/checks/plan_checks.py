@@ -16,16 +16,17 @@ from citadelle.apply.plan import (
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
-from citadelle.apply.procedures import backup_key
 from citadelle.apply.record import conflicts
 from citadelle.apply.state.observed import Observed
+from citadelle.backup import keys
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.databases import declared
-from citadelle.deploy import site_authorities
+from citadelle.deploy import containers, reloadable, site_authorities
 from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import credentials
 from citadelle.model.validation import catalog_rules
 from citadelle.observe import diagnosis
 
@@ -36,7 +37,7 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     _refuse_blocked_commits(cluster, plan)
     if not strays:
         preflight.refuse_undeclared_nodes(cluster)
-    backup_key.check_plan(cluster, plan)
+    _check_backup_keys(cluster, plan)
     if not plan.online:
         _check_machines(cluster, plan)
     if not plan.observed.health.leader:
@@ -141,3 +142,22 @@ def check_declared(cluster: Cluster, plan: Plan) -> None:
     if leader := plan.observed.health.leader:
         new_image = rollout.new_image(plan.desired, plan.observed, leader)
         declared.check(cluster.topology, leader, new_image=bool(new_image))
+
+
+def _check_backup_keys(cluster: Cluster, plan: Plan) -> None:
+    """Refuse a plan that would drop a key, or change the key under a primary that is archiving."""
+    s, seen = cluster.settings, plan.observed
+    delivered = (path for action in plan.of(Kind.DELIVER) for path in action.files)
+    if plan.of(Kind.REPLACE_ALL) or any(map(reloadable.is_pgbackrest, delivered)):
+        for node in cluster.topology.backup:
+            if pause := seen.containers.get(f"{node}-net"):
+                keys.refuse_dropped(cluster, pause.image)
+    servers = (name for node in cluster.topology.backup for name in (node, f"{node}-jobs"))
+    running = [seen.health.containers[name] in containers.RUNNING for name in servers]
+    if s.backup_other_keys and seen.health.leader and running and all(running):
+        recorded = credentials.recorded_stanza(s, seen.environment)
+        if recorded and recorded < s.backup_stanza:
+            raise CitadelleError(
+                f"Le remplacement de la clé des sauvegardes est inachevé : {keys.ROTATE} le "
+                "termine, sans coupure."
+            )

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
-
 import yaml
 
+from citadelle.apply.plan import diff
 from citadelle.base.progress import warn
-from citadelle.clients.patroni import Member, Patroni
+from citadelle.clients.patroni import Patroni
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
 
 
 def suspend_strict(cluster: Cluster) -> None:
@@ -31,17 +28,6 @@ def ensure_dynamic_configuration(cluster: Cluster) -> None:
     """Bring Patroni's dynamic configuration, which is stored in etcd, in line with .env."""
     wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
     patroni = Patroni(cluster)
-    patroni.ensure_configuration(applicable(cluster.topology, wanted, patroni.members()))
-
-
-def applicable(
-    topology: Topology, wanted: Mapping[str, Any], members: Sequence[Member]
-) -> dict[str, Any]:
-    """Return ``wanted``, without strict mode if turning it on now would block every commit."""
-    standbys = [member for member in members if member.is_streaming]
-    if topology.lacks_postgresql:
-        standbys = [member for member in standbys if member.is_sync_standby]
-    found = dict(wanted)
-    if found.get("synchronous_mode_strict") and not standbys:
-        del found["synchronous_mode_strict"]
-    return found
+    patroni.ensure_configuration(
+        diff.applicable_configuration(cluster.topology, wanted, patroni.members())
+    )

@@ -13,13 +13,14 @@ from functools import partial
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from citadelle.apply.plan import desired, parameters
+from citadelle.apply.plan import desired, diff, parameters, planner
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.record import applied
 from citadelle.apply.state import observed
 from citadelle.base import shell
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, https, pgbouncer, postgres
 from citadelle.clients.postgres import SSL_REQUEST
@@ -262,3 +263,11 @@ def _peer_certificate(address: str, port: int, protocol: Protocol) -> bytes:
             raw.recv(1)
         with tls.wrap_socket(raw) as link:
             return link.getpeercert(binary_form=True) or b""
+
+
+def reload_files(cluster: Cluster) -> None:
+    """Reload the delivered files that running containers can take without a restart."""
+    found = planner.make(cluster)
+    if actions := [*diff.reloads(found.desired, found.observed)]:
+        run(cluster, actions)
+        console.print(f"  Rechargés sans redémarrage : {planner.targets(actions)}")

@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from ipaddress import IPv4Address
-from typing import NamedTuple
 
-from citadelle.apply.state import hba_rules
+from citadelle.apply.state import hba_rules, sessions
 from citadelle.apply.state.hba_rules import Rule
+from citadelle.apply.state.sessions import Session, Snapshot
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbouncer
@@ -23,7 +23,6 @@ from citadelle.model.catalog import GROUP_PROFILES
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.topology.credentials import REFUSED_GROUP
 from citadelle.shared.pooler import SOCKET_DIRECTORY
 
 SECONDS = 60
@@ -32,32 +31,7 @@ ADVICE = (
     "dit pourquoi, et « invoke up » finit de fermer ces sessions."
 )
 POOLER_RULES = "/etc/citadelle/pgbouncer_hba.conf"
-# The other rows of SHOW CLIENTS are cancel requests.
-CLIENT_STATES = ("active", "idle", "waiting")
 PROFILE_SUFFIXES = tuple(f":{profile}" for profile in GROUP_PROFILES)
-# A session whose role was dropped has no account.
-SNAPSHOT = f"""
-SET jit = off;
-WITH RECURSIVE membership (member, roleid) AS (
-  SELECT oid, oid FROM pg_roles
-  UNION SELECT m.member, g.roleid FROM membership m JOIN pg_auth_members g ON g.member = m.roleid)
-SELECT jsonb_build_object(
-  'roles', (SELECT jsonb_object_agg(rolname, jsonb_build_object(
-      'login', rolcanlogin AND rolconnlimit <> 0 AND coalesce(rolvaliduntil > now(), true),
-      'groups', groups,
-      'databases', ARRAY(SELECT datname FROM pg_database d
-        WHERE datconnlimit <> 0 AND has_database_privilege(r.oid, d.oid, 'CONNECT'))))
-    FROM pg_roles r JOIN (
-      SELECT member, array_agg(pg_get_userbyid(roleid)) AS groups FROM membership
-      WHERE NOT pg_get_userbyid(roleid) ^@ '{REFUSED_GROUP}' GROUP BY member) m ON member = r.oid),
-  'sessions', ARRAY(
-    SELECT jsonb_build_array(pid, coalesce(rolname, ''), datname, host(client_addr))
-    FROM pg_stat_activity LEFT JOIN pg_roles r ON r.oid = usesysid
-    WHERE backend_type IN ('client backend', 'walsender') AND family(client_addr) = 4
-      AND datname IS NOT NULL AND usesysid IS NOT NULL AND rolsuper IS NOT TRUE),
-  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
-  'rules', pg_read_file(current_setting('hba_file')));
-"""  # noqa: S608  # a constant
 REVOKED = r"""
 SELECT 'SELECT jsonb_agg(ARRAY[member, role]) FROM citadelle.revoked'
 WHERE to_regclass('citadelle.revoked') IS NOT NULL \gexec
@@ -79,48 +53,6 @@ SELECT count(*) FROM pg_stat_activity WHERE pid IN ({pids});
 """
 
 
-class Session(NamedTuple):
-    """A client; ``number`` is its pid on PostgreSQL, and its id on PgBouncer."""
-
-    number: int
-    account: str
-    database: str
-    address: str
-
-
-class Rights(NamedTuple):
-    """What the catalog allows a role. Its ``groups`` include itself and the indirect ones."""
-
-    login: bool = False
-    groups: frozenset[str] = frozenset()
-    databases: frozenset[str] = frozenset()
-
-
-@dataclass(frozen=True)
-class Snapshot:
-    """The roles, the applications' sessions and the access rules of one PostgreSQL."""
-
-    roles: Mapping[str, Rights]
-    sessions: Sequence[Session]
-    rules: Sequence[Rule]
-    streaming: bool = False
-
-    @classmethod
-    def parse(cls, output: str) -> Snapshot:
-        """Parse the output of :data:`SNAPSHOT`."""
-        answer = json.loads(output)
-        roles = {
-            name: Rights(role["login"], frozenset(role["groups"]), frozenset(role["databases"]))
-            for name, role in answer["roles"].items()
-        }
-        sessions = [Session(*row) for row in answer["sessions"]]
-        return cls(roles, sessions, hba_rules.parse(answer["rules"]), answer["streaming"])
-
-    def rights(self, role: str) -> Rights:
-        """Return a role's rights; one that does not exist has none."""
-        return self.roles.get(role, Rights())
-
-
 @dataclass(frozen=True)
 class Judge:
     """Decides which sessions end. ``revoked`` holds pairs of a member and the role that it lost."""
@@ -132,7 +64,7 @@ class Judge:
     def refused(self, node: Snapshot) -> Iterator[Session]:
         """Yield the sessions of a PostgreSQL that must end."""
         for session in node.sessions:
-            if is_internal(self.settings, session.account):
+            if sessions.is_internal(self.settings, session.account):
                 continue
             if not self._admits(node.rules, session) or self._may_act_as_lost_role(session):
                 yield session
@@ -149,7 +81,7 @@ class Judge:
         ``entries`` gives the database of each entry. PostgreSQL sees a pooler at ``addresses``.
         """
         for client in clients:
-            if is_internal(self.settings, client.account):
+            if sessions.is_internal(self.settings, client.account):
                 continue
             database = entries.get(client.database, "")
             relayed = [client._replace(database=database, address=one) for one in addresses]
@@ -160,7 +92,7 @@ class Judge:
     def is_late(self, node: Snapshot) -> bool:
         """Tell whether a replica would still give an account something that it has lost."""
         for name, there in node.roles.items():
-            if not there.login or is_internal(self.settings, name):
+            if not there.login or sessions.is_internal(self.settings, name):
                 continue
             now = self.primary.rights(name)
             # A replica has the databases that the primary has just dropped or renamed.
@@ -193,19 +125,13 @@ class Judge:
         return False
 
 
-def is_internal(s: Settings, account: str) -> bool:
-    """Tell whether an account is the cluster's; a load uses a database that is not declared."""
-    own = (s.replicator_user, s.rewind_user, s.pgbouncer_auth_user, s.monitoring_user)
-    return account in own or account.startswith("citadelle_load")
-
-
 def end(topology: Topology, leader: str) -> None:
     """End the sessions that could no longer be opened, or that may keep a lost role's rights.
 
     Raises:
         CitadelleError: if one is left, or if a replica would still let it come back.
     """
-    output, _, rows = run_sql(topology, leader, SNAPSHOT + REVOKED).partition("\n")
+    output, _, rows = run_sql(topology, leader, sessions.SNAPSHOT + REVOKED).partition("\n")
     revoked = [(member, role) for member, role in json.loads(rows.strip() or "[]")]
     judge = Judge(topology.settings, Snapshot.parse(output), revoked)
     with ThreadPoolExecutor() as pool:
@@ -223,7 +149,7 @@ def end(topology: Topology, leader: str) -> None:
 def _on_server(topology: Topology, node: str, judge: Judge) -> None:
     def remaining() -> str | None:
         try:
-            snapshot = Snapshot.parse(run_sql(topology, node, SNAPSHOT))
+            snapshot = Snapshot.parse(run_sql(topology, node, sessions.SNAPSHOT))
         except CitadelleError:
             if _answers(topology, node, "/run/postgresql", topology.settings.pg_port):
                 raise
@@ -239,19 +165,9 @@ def _on_server(topology: Topology, node: str, judge: Judge) -> None:
     wait_until(remaining, f"Fin des accès retirés sur {node}", SECONDS, ADVICE)
 
 
-def pooler_clients(topology: Topology, node: str) -> list[Session]:
-    """Return the applications' clients of a pooler; each one's database is the name of an entry."""
-    return [
-        Session(int(row["id"]), row["user"], row["database"], row["addr"])
-        for row in pgbouncer.show_locally(topology, node, "CLIENTS")
-        if row["database"] not in (pgbouncer.CONSOLE, pgbouncer.LOOKUP)
-        if row["state"] in CLIENT_STATES and row["addr"] != "unix"
-    ]
-
-
 def _on_pooler(topology: Topology, node: str, judge: Judge) -> None:
     try:
-        clients = pooler_clients(topology, node)
+        clients = sessions.pooler_clients(topology, node)
     except CitadelleError:
         if _answers(topology, node, SOCKET_DIRECTORY, topology.settings.pgbouncer_port):
             raise

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.plan.planner import Plan
+from citadelle.apply.state import access_rules
 from citadelle.model.cluster import Cluster
 
 
 def _changes_access(plan: Plan) -> bool:
     """Tell whether a node has yet to get or to load its access rules."""
-    rules = withdrawn_access.FILES.values()
+    rules = access_rules.FILES.values()
     return any(path in rules for action in plan.actions for path in action.files)
 
 

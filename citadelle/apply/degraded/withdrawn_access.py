@@ -12,24 +12,16 @@ import math
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply.state import hba_rules
-from citadelle.apply.state.hba_rules import Rule
+from citadelle.apply.state import access_rules, hba_rules
 from citadelle.base import files
 from citadelle.base.progress import printable, warn
-from citadelle.clients.oneoff import prune_guard, volume_files
-from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.postgres import run_sql
-from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.parsing.quoting import identifier
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import REFUSED_GROUP
-from citadelle.model.topology.inventory import kind_of
 
-FILES = {"pg": "pg_hba.conf", "pgbouncer": "pgbouncer_hba.conf"}
-# These rules stand for a file whose former content is unknown.
-OPEN = "hostssl all all all scram-sha-256"
 # These statements must not wait for a synchronous standby, which may be the absent node.
 SESSION = "SET default_transaction_read_only = off; SET synchronous_commit = local;\n"
 ACCOUNTS = f"""
@@ -56,28 +48,11 @@ def _absent(topology: Topology, kind: str) -> list[str]:
 def delivered_rules(cluster: Cluster) -> dict[str, str]:
     """Return, for each kind of node of which one is absent, the rules that the others have now."""
     topology = cluster.topology
-    return {kind: delivered(cluster, kind) for kind in FILES if _absent(topology, kind)}
-
-
-def delivered(cluster: Cluster, kind: str) -> str:
-    """Return the access rules that the present nodes of a kind have now."""
-    topology, script = cluster.topology, '[ ! -e "/volume/$1" ] || cat "/volume/$1"'
-    for node in topology.present(topology.of(kind)):
-        volume = delivery.volume(topology, f"conf-{node}")
-        image = prune_guard.pod_image(cluster.name, volume.machine)
-        if image and volume in owned(cluster, "volume", [volume.machine]):
-            text = volume_files.run(
-                cluster,
-                f"conf-{node}",
-                script,
-                FILES[kind],
-                user=0,
-                rights=["DAC_OVERRIDE"],
-                image=image,
-            )
-            if text:
-                return text
-    return OPEN
+    return {
+        kind: access_rules.delivered(cluster, kind)
+        for kind in access_rules.FILES
+        if _absent(topology, kind)
+    }
 
 
 @contextmanager
@@ -92,7 +67,7 @@ def changing_accounts(cluster: Cluster, primary: str) -> Iterator[None]:
     try:
         yield
     finally:
-        refuse_on_absent(cluster, primary, {"pgbouncer": OPEN}, but=known)
+        refuse_on_absent(cluster, primary, {"pgbouncer": access_rules.OPEN}, but=known)
         if nodes := _absent(topology, "pg"):
             added = json.loads(run_sql(topology, primary, ACCOUNTS)).keys() - known.keys()
             _refuse(topology, primary, nodes, sorted(added))
@@ -104,7 +79,10 @@ def refuse_on_absent(
 ) -> None:
     """Have the absent nodes refuse the accounts that are restricted since the ``former`` rules."""
     topology = cluster.topology
-    if former.get("pg", OPEN) != OPEN and REFUSED_GROUP not in former["pg"]:
+    if (
+        former.get("pg", access_rules.OPEN) != access_rules.OPEN
+        and REFUSED_GROUP not in former["pg"]
+    ):
         _warn(
             "Les nœuds absents ont les fichiers d'une version précédente, et ignoreront toute "
             "restriction de réseau. À leur retour, tenez-en les clients à l'écart jusqu'à "
@@ -140,9 +118,13 @@ def remember_rules(cluster: Cluster, changing: Collection[str] = ()) -> None:
     the ``changing`` files, and of each kind of node of which one is absent.
     """
     remembered = _remembered(cluster)
-    kinds = {kind for kind in FILES if FILES[kind] in changing or _absent(cluster.topology, kind)}
+    kinds = {
+        kind
+        for kind in access_rules.FILES
+        if access_rules.FILES[kind] in changing or _absent(cluster.topology, kind)
+    }
     if kinds := kinds - remembered.keys():
-        former = remembered | {kind: delivered(cluster, kind) for kind in kinds}
+        former = remembered | {kind: access_rules.delivered(cluster, kind) for kind in kinds}
         files.replace(cluster.home.former_rules, json.dumps(former).encode())
 
 
@@ -165,16 +147,10 @@ def _warn(warning: str) -> None:
     warn(warning)
 
 
-def wanted(cluster: Cluster, node: str) -> str:
-    """Return the access rules that a node should have."""
-    container = next(one for one in cluster.topology.containers if one.name == node)
-    return delivery.files(cluster, container)[FILES[kind_of(node)]].decode()
-
-
 def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:
     topology, settings = cluster.topology, cluster.settings
-    old = for_clients(topology, former)
-    new = for_clients(topology, wanted(cluster, node))
+    old = access_rules.for_clients(topology, former)
+    new = access_rules.for_clients(topology, access_rules.wanted(cluster, node))
     if node in topology.pg:
         databases = hba_rules.databases([*old, *new])
     else:  # PostgreSQL refuses a database that is no longer declared, whatever a pooler lets by
@@ -190,13 +166,6 @@ def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[
     ):
         accounts.pop(internal, None)
     return hba_rules.restricted(old, new, accounts, databases)
-
-
-def for_clients(topology: Topology, text: str) -> list[Rule]:
-    """Parse rules without those for the cluster's own nodes, which change when one joins."""
-    internal = (topology.subnets["pg"], topology.subnets["pool"])
-    rules = hba_rules.parse(text)
-    return [one for one in rules if not any(one.network.subnet_of(net) for net in internal)]
 
 
 def outdate_replicas(topology: Topology, primary: str) -> None:

@@ -9,8 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.components import etcd_member, installation, lifecycle, readiness, reload
 from citadelle.apply.nodes import admission, election
 from citadelle.apply.record import recording
 from citadelle.backup import backups
@@ -75,11 +74,11 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
         operations.check(cluster, operations.Step.ADD_NODE)
     preflight.refuse_undeclared_nodes(cluster)
     before = without(cluster, new)
-    bootstrap.install(cluster, steps)
+    installation.install(cluster, steps)
     recording.record(cluster)
     # Without its PostgreSQL, a machine would have a log keeper that the whole cluster does not.
     missing = status.health(before).new_containers
-    bootstrap.start_only(cluster, [n for n in missing if n in cluster.topology.container_names])
+    lifecycle.start_only(cluster, [n for n in missing if n in cluster.topology.container_names])
     by_kind = {kind: [node for node in new if kind_of(node) == kind] for kind in KINDS}
     for node in by_kind["etcd"]:
         with steps.step(f"{node} : entrée dans le quorum"):
@@ -94,7 +93,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
                 with ignoring(CitadelleError):
                     engine.containers.remove(*map(cluster.topology.container, own))
                 raise
-            bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])
+            lifecycle.start_only(cluster, [name for name in own if name.endswith("-log")])
     _start_copies(cluster, steps, by_kind["pg"])
     if by_kind["haproxy"]:
         admission.admit_balancers(cluster.topology, cluster.topology.present(before.pg))
@@ -102,7 +101,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
         admission.admit_poolers(cluster.topology, cluster.topology.present(before.haproxy))
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):
-            bootstrap.start_only(cluster, cluster.topology.services(node))
+            lifecycle.start_only(cluster, cluster.topology.services(node))
     backups.open_repository(cluster, steps)
     if by_kind["pg"]:
         # Wait for the clone last: it may take hours, and goes on without this command.
@@ -128,13 +127,13 @@ def _start_copies(cluster: Cluster, steps: Steps, new: Sequence[str]) -> None:
     around = [n for node in new for n in cluster.topology.services(node) if n != node]
     if around:
         with steps.step(f"{', '.join(new)} : réseau, passerelle"):
-            bootstrap.start_only(cluster, around)
-    bootstrap.install_postgres(cluster, steps)
-    bootstrap.reload_files(cluster)
+            lifecycle.start_only(cluster, around)
+    installation.install_postgres(cluster, steps)
+    reload.reload_files(cluster)
     if new:
         with steps.step(f"{', '.join(new)} : démarrage"):
             election.release_empty(cluster)
-            bootstrap.start_only(cluster, new)
+            lifecycle.start_only(cluster, new)
 
 
 def without(cluster: Cluster, names: Sequence[str]) -> Cluster:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.components import etcd_member, lifecycle, readiness
 from citadelle.apply.nodes import node_restart
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import maintenance_plan
 from citadelle.apply.plan.actions import Action, Kind
-from citadelle.apply.switchover import pause
+from citadelle.apply.switchover import pause, switchover
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
@@ -19,8 +18,9 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.observe import node_progress
-from citadelle.observe.operations.maintenance_state import nodes_of
+from citadelle.observe import alerts, node_progress
+from citadelle.observe.operations import maintenance_state
+from citadelle.observe.operations.maintenance_state import Maintenance, nodes_of
 from citadelle.shared.markers import SYNC
 
 KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
@@ -75,7 +75,7 @@ def _stop(operation: OperationContext, action: Action) -> None:
                 cluster, min({*cluster.etcd} - {node}, key=cluster.topology.is_remote)
             )
     with operation.steps.step(f"{node} : arrêt"):
-        bootstrap.stop_in_order(cluster, action.containers)
+        lifecycle.stop_in_order(cluster, action.containers)
     if node.endswith("-vip"):
         readiness.wait_vip(cluster, operation.steps)
 
@@ -96,7 +96,7 @@ def _stop_balancer(operation: OperationContext, node: str) -> None:
         with pause.paused(
             replace(operation.cluster, topology=left), operation.steps, wait=wait
         ) as held:
-            bootstrap.stop_in_order(operation.cluster, [node])
+            lifecycle.stop_in_order(operation.cluster, [node])
         operation.note(held)
 
 
@@ -134,3 +134,25 @@ def _try_start(cluster: Cluster, names: Iterable[str]) -> str | None:
 def _unhealthy(cluster: Cluster, names: Iterable[str]) -> str | None:
     seen = containers.health(cluster)
     return ", ".join(name for name in names if seen[name] != "healthy") or None
+
+
+def end_substitution(operation: OperationContext) -> None:
+    """Give the synchronous place back to the usual standbys."""
+    cluster = operation.cluster
+    with operation.steps.step("Réplication synchrone habituelle"):
+        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
+        for node in cluster.pg:
+            if not cluster.topology.sync_priority(node):
+                allow_synchronous(cluster, node, allowed=False)
+
+
+def end_if_replaced(operation: OperationContext, state: Maintenance | None) -> None:
+    """End the maintenance of a machine that has left machines.yml, once all nodes are present."""
+    cluster = operation.cluster
+    declared = {machine.name for machine in cluster.topology.machines}
+    if state is None or state.machine in declared or cluster.topology.absence.names:
+        return
+    end_substitution(operation)
+    with operation.steps.step(f"Fin de la maintenance de {state.machine}, qui est remplacé"):
+        alerts.silence_machine(cluster, state.machine, 0)
+        maintenance_state.write(cluster, None)

@@ -16,9 +16,8 @@ from functools import partial
 
 import httpx
 
-from citadelle.apply import bootstrap
-from citadelle.apply.bootstrap import STOP_SECONDS
-from citadelle.apply.components import readiness
+from citadelle.apply.components import lifecycle, readiness
+from citadelle.apply.components.lifecycle import STOP_SECONDS
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import serving
@@ -126,7 +125,7 @@ def _renew(
     With ``report``, the node's volumes are also moved to their disks. A STOP action only stops.
     """
     if action.kind is Kind.STOP:
-        bootstrap.stop_in_order(operation.cluster, names)
+        lifecycle.stop_in_order(operation.cluster, names)
         return
     topology = operation.cluster.topology
     names = topology.present(names)
@@ -141,7 +140,7 @@ def _renew(
             disk_moves.move(operation.cluster, action.target, report)
         if {*names} & {*action.containers} & {*topology.pause_containers}:
             _stop_joined(operation.cluster, names)
-        bootstrap.start_only(operation.cluster, names)
+        lifecycle.start_only(operation.cluster, names)
         after = started()
     # Restarting a pause container would cut the network of the containers that share it.
     wanted = {*action.containers} - {*topology.pause_containers}
@@ -158,7 +157,7 @@ def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
     """
     own: dict[str, str] = {cluster.topology.container(name): name for name in names}
     joined = [own[one.name] for one in engine.containers.find(*own) if one.joined]
-    bootstrap.stop_in_order(cluster, joined, STOP_SECONDS)
+    lifecycle.stop_in_order(cluster, joined, STOP_SECONDS)
 
 
 def restart_primary(operation: OperationContext, node: str) -> None:
@@ -207,11 +206,11 @@ def _restart_replica(operation: OperationContext, action: Action) -> None:
             _renew(operation, action, (network, database, *beside), report)
         # The gateway comes last, so that the load balancers only return to a restarted replica.
         with steps.step(f"{node} : passerelle"):
-            bootstrap.start_only(operation.cluster, (network, gateway))
+            lifecycle.start_only(operation.cluster, (network, gateway))
     except BaseException:
         # The engine never restarts a stopped gateway: if promoted, this node would be unreachable.
         with ignoring(CitadelleError):
-            bootstrap.start_only(operation.cluster, topology.services(node))
+            lifecycle.start_only(operation.cluster, topology.services(node))
         raise
 
 

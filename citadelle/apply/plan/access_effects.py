@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from citadelle.apply.components import withdrawn_sessions
-from citadelle.apply.components.withdrawn_sessions import Session, Snapshot
-from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.plan import losses
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.losses import Comparison, Loss, Rules
 from citadelle.apply.plan.planner import Plan
-from citadelle.apply.state import hba_rules
+from citadelle.apply.state import access_rules, hba_rules, sessions
+from citadelle.apply.state.sessions import Session, Snapshot
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbouncer
@@ -21,7 +19,7 @@ from citadelle.databases import declared, state
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
-FILES = frozenset(withdrawn_access.FILES.values())
+FILES = frozenset(access_rules.FILES.values())
 
 
 def added(cluster: Cluster, plan: Plan) -> Plan:
@@ -56,16 +54,14 @@ def _carriers(plan: Plan) -> list[Action]:
 def _losses(cluster: Cluster, leader: str) -> list[Loss]:
     topology = cluster.topology
     observed = declared.observe(topology, leader)
-    primary = Snapshot.parse(run_sql(topology, leader, withdrawn_sessions.SNAPSHOT))
-    kinds = withdrawn_access.FILES
-    old = _rules(topology, *(withdrawn_access.delivered(cluster, kind) for kind in kinds))
-    new = _rules(
-        topology, *(withdrawn_access.wanted(cluster, topology.of(kind)[0]) for kind in kinds)
-    )
+    primary = Snapshot.parse(run_sql(topology, leader, sessions.SNAPSHOT))
+    kinds = access_rules.FILES
+    old = _rules(topology, *(access_rules.delivered(cluster, kind) for kind in kinds))
+    new = _rules(topology, *(access_rules.wanted(cluster, topology.of(kind)[0]) for kind in kinds))
     accounts = {
         name: rights
         for name, rights in primary.roles.items()
-        if not (withdrawn_sessions.is_internal(cluster.settings, name) or observed.roles.get(name))
+        if not (sessions.is_internal(cluster.settings, name) or observed.roles.get(name))
     }
     comparison = Comparison(
         accounts,
@@ -82,7 +78,7 @@ def _losses(cluster: Cluster, leader: str) -> list[Loss]:
 def _rules(topology: Topology, server: str, pooler: str) -> Rules:
     def for_clients(text: str) -> Sequence[hba_rules.Rule]:
         # The lines that ask for a certificate follow the poolers and the load balancers.
-        rules = withdrawn_access.for_clients(topology, text)
+        rules = access_rules.for_clients(topology, text)
         return [rule for rule in rules if "clientcert=verify-ca" not in rule.method]
 
     return Rules(hba_rules.parse(server), for_clients(server), for_clients(pooler))
@@ -93,7 +89,7 @@ def _direct_sessions(topology: Topology) -> Iterator[Session]:
     relays = {str(one) for one in (*topology.balancer_addresses(), *topology.tunnelled_addresses())}
     for node in topology.present(topology.pg):
         with ignoring(CitadelleError):
-            snapshot = Snapshot.parse(run_sql(topology, node, withdrawn_sessions.SNAPSHOT))
+            snapshot = Snapshot.parse(run_sql(topology, node, sessions.SNAPSHOT))
             yield from (one for one in snapshot.sessions if one.address not in relays)
 
 
@@ -103,5 +99,5 @@ def _pooled_sessions(topology: Topology) -> Iterator[Session]:
         with ignoring(CitadelleError):
             served = pgbouncer.show_locally(topology, node, "DATABASES")
             databases = {row["name"]: row["database"] for row in served}
-            for client in withdrawn_sessions.pooler_clients(topology, node):
+            for client in sessions.pooler_clients(topology, node):
                 yield client._replace(database=databases.get(client.database, ""))

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from citadelle.apply.components import dynamic_config
 from citadelle.apply.plan import parameters, rollout
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.apply.record.change import Change
 from citadelle.apply.state.observed import Observed
+from citadelle.clients.patroni import Member
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.drift import Repair
 from citadelle.model.problem import Problem, ProblemKind, joined
+from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Container, Role
 
 # The variables of build/compose.env that may differ between nodes during a rolling change.
@@ -224,7 +225,7 @@ def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
 def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:
     if observed.shared is None:
         return
-    wanted = dynamic_config.applicable(desired.topology, desired.shared, observed.health.members)
+    wanted = applicable_configuration(desired.topology, desired.shared, observed.health.members)
     if changes := tuple(_differences(wanted, observed.shared)):
         yield Action(
             Kind.CONFIGURE, CLUSTER, "configuration partagée de Patroni", NO_EFFECT, changes
@@ -289,3 +290,16 @@ def _unloaded(desired: Desired, observed: Observed, container: Container) -> lis
 def _named(paths: tuple[str, ...] | list[str]) -> str:
     names = ("certificats" if reloadable.is_leaf(path) else path for path in paths)
     return ", ".join(dict.fromkeys("autorités" if n.startswith("tls/") else n for n in names))
+
+
+def applicable_configuration(
+    topology: Topology, wanted: Mapping[str, Any], members: Sequence[Member]
+) -> dict[str, Any]:
+    """Return ``wanted``, without strict mode if turning it on now would block every commit."""
+    standbys = [member for member in members if member.is_streaming]
+    if topology.lacks_postgresql:
+        standbys = [member for member in standbys if member.is_sync_standby]
+    found = dict(wanted)
+    if found.get("synchronous_mode_strict") and not standbys:
+        del found["synchronous_mode_strict"]
+    return found

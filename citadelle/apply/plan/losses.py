@@ -14,9 +14,9 @@ from functools import cached_property
 from ipaddress import IPv4Address
 from typing import Any
 
-from citadelle.apply.components.withdrawn_sessions import Rights, Session
 from citadelle.apply.state import hba_rules
 from citadelle.apply.state.hba_rules import Rule
+from citadelle.apply.state.sessions import Rights, Session
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import printable
 from citadelle.databases.state import DATABASE, REMOVED, ROLE, Difference, Spec

@@ -13,7 +13,6 @@ from contextlib import ExitStack
 
 from citadelle.apply.plan import planner
 from citadelle.apply.plan.actions import Kind
-from citadelle.apply.plan.planner import Plan
 from citadelle.apply.record import applied, conflicts, recording
 from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
@@ -21,7 +20,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import compose, containers, delivery, reloadable
+from citadelle.deploy import compose, delivery, reloadable
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring
@@ -180,25 +179,6 @@ def _back_up(cluster: Cluster, steps: Steps) -> None:
     warnings = (*backups.damage_warnings(found), *backups.gap_warnings(found, s))
     for line in (*warnings, *keys.warnings(cluster, None)):
         warn(line)
-
-
-def check_plan(cluster: Cluster, plan: Plan) -> None:
-    """Refuse a plan that would drop a key, or change the key under a primary that is archiving."""
-    s, seen = cluster.settings, plan.observed
-    delivered = (path for action in plan.of(Kind.DELIVER) for path in action.files)
-    if plan.of(Kind.REPLACE_ALL) or any(map(reloadable.is_pgbackrest, delivered)):
-        for node in cluster.topology.backup:
-            if pause := seen.containers.get(f"{node}-net"):
-                keys.refuse_dropped(cluster, pause.image)
-    servers = (name for node in cluster.topology.backup for name in (node, f"{node}-jobs"))
-    running = [seen.health.containers[name] in containers.RUNNING for name in servers]
-    if s.backup_other_keys and seen.health.leader and running and all(running):
-        recorded = credentials.recorded_stanza(s, seen.environment)
-        if recorded and recorded < s.backup_stanza:
-            raise CitadelleError(
-                f"Le remplacement de la clé des sauvegardes est inachevé : {keys.ROTATE} le "
-                "termine, sans coupure."
-            )
 
 
 def forget_expired(cluster: Cluster) -> Cluster:

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import bootstrap, executor
-from citadelle.apply.components import etcd_member
+from citadelle.apply import executor
+from citadelle.apply.components import etcd_member, lifecycle
 from citadelle.apply.nodes import removed_logs
 from citadelle.apply.nodes.join import with_nodes, without
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -132,7 +132,7 @@ def _delete(whole: Cluster, node: str, report: Callable[[str], None]) -> None:
             container = whole.topology.container(name)
             # A pause container has nothing to save, and ignores SIGTERM.
             if name not in whole.topology.pause_containers:
-                engine.containers.stop(container, grace=bootstrap.STOP_SECONDS)
+                engine.containers.stop(container, grace=lifecycle.STOP_SECONDS)
             engine.containers.remove(container)
     removed_logs.hand_over(without(whole, [node]), node, report)
     kept = delivery.volumes(left)

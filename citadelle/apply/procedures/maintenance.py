@@ -20,7 +20,6 @@ from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import maintenance_plan, planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.procedures import other_clusters
-from citadelle.apply.switchover import switchover
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
@@ -293,27 +292,6 @@ def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> Citade
     )
 
 
-def _end_substitution(operation: OperationContext) -> None:
-    cluster = operation.cluster
-    with operation.steps.step("Réplication synchrone habituelle"):
-        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
-        for node in cluster.pg:
-            if not cluster.topology.sync_priority(node):
-                node_maintenance.allow_synchronous(cluster, node, allowed=False)
-
-
-def end_if_replaced(operation: OperationContext, state: Maintenance | None) -> None:
-    """End the maintenance of a machine that has left machines.yml, once all nodes are present."""
-    cluster = operation.cluster
-    declared = {machine.name for machine in cluster.topology.machines}
-    if state is None or state.machine in declared or cluster.topology.absence.names:
-        return
-    _end_substitution(operation)
-    with operation.steps.step(f"Fin de la maintenance de {state.machine}, qui est remplacé"):
-        alerts.silence_machine(cluster, state.machine, 0)
-        maintenance_state.write(cluster, None)
-
-
 def resume(operation: OperationContext, state: Maintenance) -> None:
     """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
     cluster, topology, name = operation.cluster, operation.cluster.topology, state.machine
@@ -326,7 +304,7 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
     missed_restore.reset_returned(cluster, operation.steps)
     for action in actions:
         dispatch.act(operation, [action])
-    _end_substitution(operation)
+    node_maintenance.end_substitution(operation)
     if later := kept_logs.not_created(topology, seen.containers):
         operation.notes.append(f"Il manque {', '.join(later)} : lancez « invoke certs up ».")
     with operation.steps.step(f"{name} de retour, cluster sain"):

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import readiness
+from citadelle.apply.components import lifecycle, readiness
 from citadelle.base.waiting import wait_progressing
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
@@ -17,7 +16,7 @@ from citadelle.observe.snapshot import Status
 
 def prepare(cluster: Cluster, node: str) -> Status:
     """Return the state before a node's restart; raise CitadelleError if it must not restart."""
-    bootstrap.require_known(cluster.topology, node)
+    lifecycle.require_known(cluster.topology, node)
     operations.check(cluster, operations.Step.RESTART_NODE, node)
     absence.require_present(cluster.topology, node)
     return status.health(cluster)
@@ -45,7 +44,7 @@ def run(cluster: Cluster, node: str, before: Status) -> None:
     """Restart a node's containers but its pause container; wait for all that worked ``before``."""
     topology = cluster.topology
     names = [name for name in topology.services(node) if name not in topology.pause_containers]
-    engine.containers.restart(*map(topology.container, names), grace=bootstrap.STOP_SECONDS)
+    engine.containers.restart(*map(topology.container, names), grace=lifecycle.STOP_SECONDS)
     cluster = absence.including(cluster, node)
     failing = {*_failing(before)} - {*topology.services(node)}
     # The restart of a PostgreSQL node or of an etcd member may be meant to cure the whole cluster.

@@ -75,5 +75,6 @@ def date_of(entry: HistoryEntry) -> str:
 
 
 def write(cluster: Cluster, content: Record) -> None:
+    """Replace the record."""
     value = base64.b64encode(json.dumps(vars(content)).encode()).decode()
     etcd.as_root(cluster).call("/kv/put", etcd.key_of(KEY) | {"value": value})

@@ -89,6 +89,7 @@ def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]
 
 
 def identity(found: Mapping[str, str]) -> str:
+    """Return the digest by which a workstation remembers these inputs."""
     return _digest(json.dumps(found, sort_keys=True).encode())
 
 

@@ -138,8 +138,8 @@ def conflict(
         advice = "« invoke certs » renouvelle ceux d'ici, s'ils sont en fin de vie."
     return "\n".join(
         [
-            f"Le cluster a été changé par {last['who']} le {applied.date_of(last)}, et les fichiers de ce "
-            "poste n'en viennent pas. Ils remettraient :",
+            f"Le cluster a été changé par {last['who']} le {applied.date_of(last)}, et les "
+            "fichiers de ce poste n'en viennent pas. Ils remettraient :",
             *(f"  {change}" for change in different),
             f"{advice} Pour appliquer ceux d'ici malgré tout : « {override} ».",
         ]

@@ -50,9 +50,11 @@ def follow_pull(home: Home) -> None:
 
 
 def remembered(home: Home) -> list[str]:
+    """Return the identities of the inputs that were last applied from this folder."""
     return home.applied.read_text(encoding="ascii").split() if home.applied.is_file() else []
 
 
 def remember(home: Home, *identities: str) -> None:
+    """Replace the identities that this folder remembers."""
     files.replace(home.applied, "\n".join(identities).encode())
     note_local(home)

@@ -25,7 +25,7 @@ SELECT json_build_array(line_number::text, coalesce(error, ''), coalesce(type, '
 FROM pg_hba_file_rules ORDER BY line_number;
 """
 SHOWN_QUERY = "SELECT * FROM pg_hba_file_rules ORDER BY line_number"
-# This is the same test as in citadelle/apply/components/reload.py. `change` is when the file was written, so a
+# The same test is in apply/components/reload.py. `change` is when the file was written, so a
 # file that predates the server's start is older than the load time. It is in whole seconds: a
 # change within the second of the last reload goes unnoticed.
 NOT_RELOADED = """

@@ -32,7 +32,7 @@ SELECT format('REVOKE {what}%I FROM %I GRANTED BY %I CASCADE', pg_get_userbyid(r
   pg_get_userbyid(member), pg_get_userbyid(grantor)) FROM pg_auth_members
 WHERE (pg_get_userbyid(member), pg_get_userbyid(roleid)) = ({role}, {group}) \gexec
 """
-# The member's sessions then end (apply/components/withdrawn_sessions.py). `up` may have yet to make the table.
+# The member's sessions then end (withdrawn_sessions.py). `up` may have yet to make the table.
 NOTE_REVOKED = r"""
 SELECT format('INSERT INTO citadelle.revoked VALUES (%L, %L) ON CONFLICT DO NOTHING', {}, {})
 WHERE to_regclass('citadelle.revoked') IS NOT NULL \gexec

@@ -16,7 +16,7 @@ from pathlib import Path
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT, Home
 from citadelle.model.env import env_lines, env_secrets, keyring, repository
-from citadelle.model.env.env_lines import Lines
+from citadelle.model.env.env_lines import FORMAT_VARIABLE, Lines
 from citadelle.model.parsing import text_files
 from citadelle.model.parsing.network_variables import UrlError
 from citadelle.model.settings import FIELDS, Settings
@@ -25,7 +25,7 @@ from citadelle.model.settings.rules import RULES
 # .env holds every secret, so the group and other accounts must have no permission on it.
 OTHERS = stat.S_IRWXG | stat.S_IRWXO
 EXAMPLE = ROOT / ".env.example"
-# The format of the site's folder, and the line of .env that gives it. Earlier formats lack it.
+# The format of the site's folder.
 FORMAT = 10
 
 # With its comments and its encrypted secrets, the file takes about 40 KiB.
@@ -66,9 +66,7 @@ def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
     known = {
         name: value for name, value in defaults().items() if name not in env_secrets.NO_DEFAULT
     }
-    return known | {
-        name: value for name, value in values.items() if name != env_lines.FORMAT_VARIABLE
-    }
+    return known | {name: value for name, value in values.items() if name != FORMAT_VARIABLE}
 
 
 def read(env_file: Path) -> Lines:
@@ -79,7 +77,7 @@ def read(env_file: Path) -> Lines:
     found = env_lines.parse_lines(content)
     if found.format > FORMAT:
         raise NewerFormatError(
-            f"Ce dossier est au format {found.format} ({env_lines.FORMAT_VARIABLE}, dans {env_file.name}), "
+            f"Ce dossier est au format {found.format} ({FORMAT_VARIABLE}, dans {env_file.name}), "
             f"et cette version de Citadelle lit jusqu'au format {FORMAT}. Installez la version qui "
             "l'a converti (« git pull », pip ou bundle : docs/mises-a-jour.md), puis relancez."
         )

@@ -14,6 +14,7 @@ from citadelle.model.env import encrypted_values
 from citadelle.model.parsing import passwords, spelling, text_files
 from citadelle.model.settings import FIELDS, KINDS
 
+# This line gives the format of the site's folder. Earlier formats lack it.
 FORMAT_VARIABLE = "SITE_FORMAT"
 LAST_UNNUMBERED_FORMAT = 9
 # Between double quotes, python-dotenv turns \r, \n, \t and the like into control characters.
@@ -34,6 +35,7 @@ HIDDEN_ITEMS = {
 
 
 def refuse(problems: Collection[str]) -> None:
+    """Raise CitadelleError if ``.env`` has any of these problems."""
     text_files.refuse([f".env : {problem}" for problem in problems])
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from citadelle.apply import bootstrap
+from citadelle.apply.components import installation, reload
 from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.record import applied, applied_inputs
 from citadelle.base.progress import Steps, warn
@@ -32,7 +32,7 @@ def deliver(cluster: Cluster, steps: Steps, nodes: Sequence[str]) -> Sequence[st
         )
         warn(warning)
         return ()
-    bootstrap.ensure_images(cluster, steps)
+    installation.ensure_images(cluster, steps)
     with steps.step("Livraison des fichiers au centre qui revient"):
         compose.write(cluster)
         machines = {topology.machine(node) for node in nodes}
@@ -51,10 +51,10 @@ def recreate(cluster: Cluster, nodes: Collection[str]) -> None:
         compose.up(cluster, *names, alone=True, start=False)
 
 
-def reload(cluster: Cluster) -> None:
+def reload_returned(cluster: Cluster) -> None:
     """Reload the containers that came back by themselves, then open them to every account."""
     monitors = [one for one in cluster.topology.consumers if one.role is Role.WATCH]
     # The expiry alert has kept the dates of the lost site's certificates.
     delivery.deliver(cluster, images.name(cluster.topology, "pod"), monitors)
-    bootstrap.reload_files(cluster)
+    reload.reload_files(cluster)
     withdrawn_access.release(cluster.topology, Patroni(cluster).require_leader())

@@ -13,8 +13,7 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.components import etcd_member, readiness, reload
 from citadelle.apply.degraded import missed_restore
 from citadelle.apply.procedures import restart_stopped
 from citadelle.apply.state import unlogged
@@ -132,12 +131,12 @@ def run(  # noqa: PLR0913  # the command's options
     if outdated:
         # A node that came back by itself may have expired certificates, and cannot stream yet.
         with ignoring(CitadelleError):
-            bootstrap.reload_files(cluster)
+            reload.reload_files(cluster)
     if recreated:
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
         if outdated:
-            catch_up.reload(cluster)
+            catch_up.reload_returned(cluster)
         readiness.wait_settled(cluster)
     before()
     done = _switch_back(cluster, steps, discard_unlogged)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from citadelle.apply import bootstrap
+from citadelle.apply.components import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
@@ -61,7 +61,7 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     found = engine.containers.find(*(name for name in names if name in writers))
     # Include the stopped ones: Podman may be about to restart one under its former policy.
     gentle = [one.name for one in found if one.status != "paused"]
-    engine.containers.stop(*gentle, grace=bootstrap.STOP_SECONDS)
+    engine.containers.stop(*gentle, grace=lifecycle.STOP_SECONDS)
     running = _running(names)
     try:
         engine.containers.kill(*running)

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Callable, Iterator
 
 from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member
+from citadelle.apply.components import etcd_member, lifecycle
 from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -104,7 +104,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
         _refuse_other_files(cluster)
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
         compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
             image = ""

@@ -6,8 +6,7 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_member, readiness
+from citadelle.apply.components import etcd_member, lifecycle, readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
@@ -34,7 +33,7 @@ STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'str
 
 def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
     """Rebuild the node; CitadelleError before the wipe unless the others have all its data."""
-    bootstrap.require_known(cluster.topology, node)
+    lifecycle.require_known(cluster.topology, node)
     operations.check(cluster, operations.Step.REBUILD_NODE, node)
     absence.require_present(cluster.topology, node)
     cluster = absence.including(cluster, node)

@@ -10,9 +10,11 @@ from datetime import UTC, datetime
 
 from citadelle.apply import bootstrap
 from citadelle.apply.checks import refusals
+from citadelle.apply.components import lifecycle, reload
 from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.plan import planner
 from citadelle.apply.record import conflicts
+from citadelle.apply.state import access_rules
 from citadelle.backup import backups, export, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base import shell
@@ -211,7 +213,7 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
             )
         branch = request.timeline or (copy.source.leader() if archiving else 0)
         missed_restore.begin(cluster)
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
         if request.to is None:  # plan again, to include the writes made since the prompt
             try:
                 plan = target.plan(copy.source, timeline=branch)
@@ -235,10 +237,10 @@ def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
         server = cluster.topology.short(copy.name)
         enforcement.run(cluster, server, copy.pod, old_passwords=request.old_passwords)
         # The restored catalog does not say whom an absent pooler must refuse.
-        withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": withdrawn_access.OPEN})
+        withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": access_rules.OPEN})
         # The poolers check the clients' networks, so they need today's rules before any login.
         with ignoring(CitadelleError):  # the end of the restore reports a reload that fails
-            bootstrap.reload_files(cluster)
+            reload.reload_files(cluster)
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)
         etcd.forget_primary(cluster, quarantined=missed_restore.left_out(cluster))
@@ -252,7 +254,7 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
         try:
             bootstrap.start_primary(cluster, copy.pod)
         except CitadelleError as error:
-            bootstrap.stop_postgres(cluster)
+            lifecycle.stop_postgres(cluster)
             if resumed:  # it may have accepted writes, so both data sets are kept
                 _keep_former(cluster)
                 missed_restore.finish(cluster)

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from citadelle.apply import bootstrap
+from citadelle.apply.components import installation, lifecycle
 from citadelle.apply.nodes import join
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.pause import Pause
@@ -74,7 +75,7 @@ def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
             ask = partial(postgres.run_sql, cluster.topology, leader)
             late = LATE.format(ask(WRITTEN).strip())
             wait_until(lambda: ask(late).strip() or None, "Réplicas à jour", REPLAYED_SECONDS)
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
 
 
 def serve_from(
@@ -86,7 +87,7 @@ def serve_from(
         compose.write(new)
         text = data_volumes.run_on_node(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
         etcd.forget_primary(new, text.partition("system identifier:")[2].split()[0])
-    bootstrap.install_postgres(new, steps)
+    installation.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
         bootstrap.start_primary(new, node)
         # HAProxy is still stopped, so no client gets in yet.
@@ -154,7 +155,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
     admit_clients(left, leader, steps)
     with ignoring(CitadelleError):  # the lost machine's poolers do not answer
         held.resume()
-    bootstrap.start(left, *left.pg)
+    lifecycle.start(left, *left.pg)
     return text
 
 
@@ -167,7 +168,7 @@ def reclone_replicas(cluster: Cluster, stale: str, kept: dict[str, str], steps: 
         for node in cluster.pg:
             script = f"set -- {stale} {kept.get(node, TRASH)}\n{SET_ASIDE}"
             data_volumes.run_on_node(cluster, node, script)
-        bootstrap.start(cluster, *cluster.pg)
+        lifecycle.start(cluster, *cluster.pg)
 
 
 def wait_replica(cluster: Cluster, held: Pause, steps: Steps) -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import network_changes
+from citadelle.apply.components import installation, lifecycle, network_changes
 from citadelle.apply.record import conflicts
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -21,12 +20,12 @@ from tests.unit import factory
 def recorded_steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Mock the steps, and return the list in which they are recorded."""
     found: list[str] = []
-    monkeypatch.setattr(bootstrap, "_running", lambda _: set())
+    monkeypatch.setattr(lifecycle, "running", lambda _: set())
     monkeypatch.setattr(preflight, "check", lambda *_: None)
     monkeypatch.setattr(conflicts, "refuse_older", lambda *_: None)
     monkeypatch.setattr(image_build, "fetch_running", lambda *_: None)
     monkeypatch.setattr(image_build, "build", lambda *_: None)
-    monkeypatch.setattr(bootstrap.etcd_version, "check_image", lambda _: None)
+    monkeypatch.setattr(installation.etcd_version, "check_image", lambda _: None)
     monkeypatch.setattr(images, "name", lambda *_: "image")
     monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
     monkeypatch.setattr(network_changes, "with_old_etcd_ports", lambda *_: factory.CLUSTER)
@@ -48,8 +47,8 @@ def test_validated_then_remembered_then_delivered(
     certified_cluster: Cluster, recorded_steps: list[str]
 ) -> None:
     """A change to etcd is recorded at once, in case power is lost before the delivery."""
-    bootstrap.install(certified_cluster, Steps())
-    bootstrap.install_postgres(certified_cluster, Steps())
+    installation.install(certified_cluster, Steps())
+    installation.install_postgres(certified_cluster, Steps())
 
     assert recorded_steps == ["HAProxy", "etcd", "mémoire", "livraison", "Patroni", "livraison"]
 
@@ -60,7 +59,7 @@ def test_what_haproxy_refuses_is_delivered_to_nobody(
     """A container that restarts by itself would read the invalid file."""
     monkeypatch.setattr(validate, "proxies", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
-        bootstrap.install(certified_cluster, Steps())
+        installation.install(certified_cluster, Steps())
 
     assert recorded_steps == []
 
@@ -71,6 +70,6 @@ def test_what_patroni_refuses_is_not_delivered(
     """PostgreSQL would fail to restart with that configuration."""
     monkeypatch.setattr(validate, "patroni", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
-        bootstrap.install_postgres(certified_cluster, Steps())
+        installation.install_postgres(certified_cluster, Steps())
 
     assert recorded_steps == []

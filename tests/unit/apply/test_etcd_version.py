@@ -5,8 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import bootstrap
-from citadelle.apply.components import etcd_version
+from citadelle.apply.components import etcd_version, installation
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.procedures import update
 from citadelle.base.errors import CitadelleError
@@ -33,7 +32,7 @@ def fake_engine(monkeypatch):
     monkeypatch.setattr(etcd_version.volume_files, "run", lambda *_, **__: fake.stored)
     monkeypatch.setattr(etcd_version.images, "verified_ids", lambda: fake.bundle)
     monkeypatch.setattr(etcd_version.images, "ready", lambda _: fake.bundle)
-    monkeypatch.setattr(bootstrap, "image_build", fake.builder)
+    monkeypatch.setattr(installation, "image_build", fake.builder)
     monkeypatch.setattr(update, "image_build", fake.builder)
     monkeypatch.setattr(update, "executor", fake.executor)
     return fake
@@ -41,7 +40,7 @@ def fake_engine(monkeypatch):
 
 def refusal():
     try:
-        bootstrap.ensure_images(CLUSTER, Steps())
+        installation.ensure_images(CLUSTER, Steps())
     except CitadelleError as error:
         return str(error)
     return None

@@ -4,6 +4,7 @@ import pytest
 
 from citadelle.apply import bootstrap
 from citadelle.apply.checks import first_start
+from citadelle.apply.components import lifecycle
 from citadelle.apply.record import workstation
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -40,7 +41,7 @@ def test_first_start_may_be_interrupted_and_run_again(cluster):
 def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monkeypatch):
     """The folder has no .env here, like a vault whose files this version cannot read yet."""
     monkeypatch.setattr(bootstrap.operations, "check", lambda *_: None)
-    monkeypatch.setattr(bootstrap, "_running", lambda _: set())
+    monkeypatch.setattr(lifecycle, "running", lambda _: set())
     monkeypatch.setattr(bootstrap.disk_moves, "resume", lambda *_: False)
     monkeypatch.setattr(bootstrap, "prepare", lambda *_: pytest.fail("The cluster was started."))
     workstation.adopt(cluster.home)

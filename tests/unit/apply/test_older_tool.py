@@ -41,8 +41,8 @@ def site(tmp_path, monkeypatch):
     pki.ensure(found.cluster)
     monkeypatch.setenv(HOME_VARIABLE, str(tmp_path))
     monkeypatch.setattr(applied.etcd, "as_root", lambda *_: found)
-    monkeypatch.setattr(applied.containers, "observe", lambda _: (found.containers, {}))
-    monkeypatch.setattr(applied, "owned", lambda *_: found.volumes)
+    monkeypatch.setattr(conflicts.containers, "observe", lambda _: (found.containers, {}))
+    monkeypatch.setattr(conflicts, "owned", lambda *_: found.volumes)
     monkeypatch.setattr(release, "current", lambda: release.Release(found.tool, None))
     recording.record(found.cluster)
     found.tool = "1.9.0"

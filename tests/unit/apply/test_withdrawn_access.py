@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle.apply.degraded import withdrawn_access
+from citadelle.apply.state import access_rules
 from citadelle.observe import absence
 
 EVERYWHERE = "hostssl all marie all scram-sha-256 # citadelle_refuses_par_"
@@ -47,7 +48,7 @@ def test_account_created_meanwhile_is_refused(cluster, primary):
 
 def test_restriction_outlives_a_start_that_found_no_primary(cluster, primary, monkeypatch):
     primary.accounts["marie"] = []
-    monkeypatch.setattr(withdrawn_access, "delivered", Mock(side_effect=[EVERYWHERE, ""]))
+    monkeypatch.setattr(access_rules, "delivered", Mock(side_effect=[EVERYWHERE, ""]))
     withdrawn_access.remember_rules(cluster)
     withdrawn_access.remember_rules(cluster)
 
@@ -62,7 +63,7 @@ def test_restriction_outlives_a_run_that_failed_on_a_node(
 ):
     """No node was absent during the first run, and the others have had the new rules since."""
     primary.accounts["marie"] = []
-    monkeypatch.setattr(withdrawn_access, "delivered", Mock(side_effect=[EVERYWHERE, ""]))
+    monkeypatch.setattr(access_rules, "delivered", Mock(side_effect=[EVERYWHERE, ""]))
     withdrawn_access.remember_rules(certified_cluster, ["pg_hba.conf"])
 
     withdrawn_access.remember_rules(cluster)

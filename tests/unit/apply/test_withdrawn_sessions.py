@@ -2,8 +2,9 @@
 
 import pytest
 
-from citadelle.apply.components.withdrawn_sessions import Judge, Rights, Session, Snapshot
+from citadelle.apply.components.withdrawn_sessions import Judge
 from citadelle.apply.state import hba_rules
+from citadelle.apply.state.sessions import Rights, Session, Snapshot
 from citadelle.deploy import render
 from tests.unit import factory
 

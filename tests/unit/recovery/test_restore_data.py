@@ -55,10 +55,12 @@ def postgres(engines, monkeypatch):
     bootstrap = SimpleNamespace(
         prepare=lambda *_: None,
         start_primary=lambda _cluster, node: setattr(state, "leader", node),
-        stop_postgres=lambda _cluster: setattr(state, "leader", None),
         up=lambda _cluster: Steps(),
     )
     monkeypatch.setattr(in_place, "bootstrap", bootstrap)
+    monkeypatch.setattr(
+        in_place.lifecycle, "stop_postgres", lambda _cluster: setattr(state, "leader", None)
+    )
     return state
 
 

@@ -62,7 +62,7 @@ def test_interrupted_switch_to_the_new_data_is_finished_and_cannot_be_undone(eng
 def test_interrupted_recloning_keeps_the_new_primary_and_the_data_for_a_rollback(
     engines, monkeypatch
 ):
-    monkeypatch.setattr(relaunch.bootstrap, "start", lambda *_: None)
+    monkeypatch.setattr(relaunch.lifecycle, "start", lambda *_: None)
     engines.add_volume("srv1", "data-pg1", data("pgdata", "18"))
     engines.add_volume("srv2", "data-pg2", data("pgdata", "17") | {"avant-version/stale": "16"})
     engines.add_volume("srv3", "data-pg3", data("pgdata", "17"))

@@ -96,6 +96,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "members": possible_names("pg"),
         "poolers": topology.tunnelled_addresses(),
         "balancers": topology.balancer_addresses(),
+        "extra": hba_lines.without_bridge(topology.settings.pg_hba_extra, topology.bridge_within),
         "pooled_extra": hba_lines.for_balancers(
             topology.settings.pg_hba_extra,
             [topology.address(node, "pool") for node in topology.pgbouncer],

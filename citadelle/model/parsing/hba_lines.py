@@ -6,7 +6,7 @@ A rule must require TLS and strong authentication (PostgreSQL 17 manual, 20.1 an
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from ipaddress import IPv4Address, IPv4Network
 
 # These are keywords of pg_hba.conf or of GRANT, so they cannot be names.
@@ -45,6 +45,25 @@ def for_balancers(
             " ".join([kind, databases, users, f"{address}/32", method, *options])
             for address in balancers
         ]
+    return found
+
+
+def without_bridge(
+    lines: Iterable[str], bridge_within: Callable[[list[str]], IPv4Address | None]
+) -> list[str]:
+    """Return the rules, with the bridge's address cut out of each network that admits it.
+
+    A `reject` of that address would also hide the later rules, which may admit it on purpose.
+    """
+    found = []
+    for line in lines:
+        kind, databases, users, network, method, *options = line.split(" ")
+        bridge = None if method == "reject" else bridge_within([network])
+        if bridge is None:
+            found.append(line)
+            continue
+        for part in sorted(IPv4Network(network).address_exclude(IPv4Network(bridge))):
+            found.append(" ".join([kind, databases, users, str(part), method, *options]))
     return found
 
 

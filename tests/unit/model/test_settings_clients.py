@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network, collapse_addresses
 
 import pytest
 
@@ -53,6 +53,33 @@ def test_line_for_a_pooler_holds_at_the_load_balancers(rule, repeated):
     found = hba_lines.for_balancers(lines, poolers, [IPv4Address("198.51.100.1")])
 
     assert found == ([f"hostssl app rapports 198.51.100.1/32 {repeated}"] if repeated else [])
+
+
+@pytest.mark.parametrize(
+    ("rule", "bridge_matches"),
+    [
+        ("172.16.0.0/12 scram-sha-256", False),
+        ("172.16.0.0/12 cert clientcert=verify-full", False),
+        ("172.16.0.0/12 reject", True),
+        ("172.20.11.0/24 scram-sha-256", True),
+    ],
+)
+def test_rule_admits_the_bridge_only_on_purpose(rule, bridge_matches):
+    """Without the engine's firewall rules, every client has the bridge's address."""
+    topology = factory.topology(
+        SUBNET="172.20.8.0/22",
+        BIND_ADDRESS="192.0.2.7",
+        PG_HBA_EXTRA=f"hostssl app rapports {rule}",
+    )
+    wanted, ending = rule.split(" ", 1)
+
+    lines = hba_lines.without_bridge(topology.settings.pg_hba_extra, topology.bridge_within)
+
+    networks = [IPv4Network(line.split(" ")[3]) for line in lines]
+    assert lines == [f"hostssl app rapports {network} {ending}" for network in networks]
+    bridge = IPv4Network(topology.gateway_address("front"))
+    assert any(bridge.subnet_of(network) for network in networks) == bridge_matches
+    assert [*collapse_addresses([*networks, bridge])] == [IPv4Network(wanted)]
 
 
 def test_address_gets_its_length() -> None:

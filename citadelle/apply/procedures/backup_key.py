@@ -11,17 +11,16 @@ import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 
-from citadelle.apply import applied
 from citadelle.apply.plan import planner
 from citadelle.apply.plan.actions import Kind
-from citadelle.apply.plan.planner import Plan
+from citadelle.apply.record import applied, conflicts, recording
 from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import compose, containers, delivery, reloadable
+from citadelle.deploy import compose, delivery, reloadable
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring
@@ -40,7 +39,7 @@ HANDSHAKE_SECONDS = 1
 def rotate(cluster: Cluster, steps: Steps) -> None:
     """Rotate the key, or finish the rotation that was interrupted."""
     backups.require_running(cluster)
-    applied.refuse_older(cluster)
+    conflicts.refuse_older(cluster)
     found = _state(cluster)
     begun = keys.unfinished(cluster.settings, found)
     # Once .env has switched, nothing may hold up the rest: `up` waits for it.
@@ -139,7 +138,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
                 held.enter_context(pgbackrest.backups_held(topology))
             report("")
             if cluster.settings.backup_stanza != name:
-                applied.record_backup_keys(cluster)  # a folder without this key is now refused
+                recording.record_backup_keys(cluster)  # a folder without this key is now refused
                 _deliver(cluster)
                 pgbackrest.new_stanza(topology, "create", name)
                 cluster = _store(cluster, cluster.settings.backup_keys, name)
@@ -149,7 +148,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
                 _deliver(cluster)
                 time.sleep(HANDSHAKE_SECONDS)  # nothing shows such a connection
             pgbackrest.new_stanza(topology, "inherit", name)  # for a failover since its creation
-            applied.record_backup_keys(cluster)
+            recording.record_backup_keys(cluster)
     return cluster
 
 
@@ -182,32 +181,13 @@ def _back_up(cluster: Cluster, steps: Steps) -> None:
         warn(line)
 
 
-def check_plan(cluster: Cluster, plan: Plan) -> None:
-    """Refuse a plan that would drop a key, or change the key under a primary that is archiving."""
-    s, seen = cluster.settings, plan.observed
-    delivered = (path for action in plan.of(Kind.DELIVER) for path in action.files)
-    if plan.of(Kind.REPLACE_ALL) or any(map(reloadable.is_pgbackrest, delivered)):
-        for node in cluster.topology.backup:
-            if pause := seen.containers.get(f"{node}-net"):
-                keys.refuse_dropped(cluster, pause.image)
-    servers = (name for node in cluster.topology.backup for name in (node, f"{node}-jobs"))
-    running = [seen.health.containers[name] in containers.RUNNING for name in servers]
-    if s.backup_other_keys and seen.health.leader and running and all(running):
-        recorded = credentials.recorded_stanza(s, seen.environment)
-        if recorded and recorded < s.backup_stanza:
-            raise CitadelleError(
-                f"Le remplacement de la clé des sauvegardes est inachevé : {keys.ROTATE} le "
-                "termine, sans coupure."
-            )
-
-
 def forget_expired(cluster: Cluster) -> Cluster:
     """Remove from .env the keys of the stanzas that the repository says it has removed."""
     s = cluster.settings
     found = repository.observe(cluster.topology) if s.backup_other_keys else None
     gone = [n for n in s.backup_keys if found and n in found.expired and n < s.backup_stanza]
     try:
-        if not gone or applied.conflict(cluster, applied.read(cluster)):
+        if not gone or conflicts.conflict(cluster, applied.read(cluster)):
             return cluster
     except CitadelleError:  # without etcd, this folder may be behind
         return cluster

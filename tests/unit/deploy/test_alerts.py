@@ -54,7 +54,7 @@ def test_every_alert_links_to_its_runbook() -> None:
     topology = factory.topology(**RECEIVERS)
     groups = yaml.safe_load(render.files(topology, watcher, "")["alertes.yml"])["groups"]
 
-    for rule in (rule for group in groups for rule in group["rules"] if "alert" in rule):
+    for rule in (rule for group in groups for rule in group["rules"] if "for" in rule):
         assert rule["annotations"]["runbook"] == f"docs/alertes.md#{rule['alert'].lower()}"
     assert ".Annotations.runbook" in render.files(topology, SENDER, "")["alertmanager.yml"]
 

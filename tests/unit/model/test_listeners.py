@@ -123,6 +123,7 @@ def test_clients_that_are_served_nothing_are_known() -> None:
     planes = {d.client_plane for d in LISTENERS if d.client_auth is ClientAuth.REQUIRED}
     others = {c.name for c in ALL if c.client and c.plane in planes} - {n for _, n in served}
 
+    others.remove("alerts.watch1")  # it calls its own Alertmanager, over loopback
     assert all(name.startswith(INSIDE_A_POD) for name in others)
     assert len(others) == len([c for c in CONTAINERS if c.role is Role.GATEWAY])
 

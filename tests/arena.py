@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
@@ -46,7 +46,7 @@ def raised(
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:
-        bootstrap.up(cluster)
+        startup.up(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

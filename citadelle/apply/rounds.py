@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from citadelle.apply import bootstrap, dispatch
+from citadelle.apply import dispatch, startup
 from citadelle.apply.checks import libraries
 from citadelle.apply.components import installation
 from citadelle.apply.degraded import access_changes
@@ -46,7 +46,7 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
             return replace(scope, balancers_first=True)
         full_replicas = on_full_disk - {plan.observed.health.leader}
         spare = _serving(plan) - full_replicas
-        steps.durations += bootstrap.up(cluster, spare).durations
+        steps.durations += startup.up(cluster, spare).durations
         return scope
 
     _change_running_nodes(operation, plan)
@@ -62,7 +62,7 @@ def _replace_all(operation: OperationContext, action: Action) -> None:
         # new containers are incompatible.
         environment = compose.env_file(compose.wanted(cluster))
         files.replace(cluster.home.replacing, environment.encode())
-    steps.durations += bootstrap.up(cluster).durations
+    steps.durations += startup.up(cluster).durations
 
 
 def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
@@ -184,7 +184,7 @@ def test_primary_that_does_not_start_leaves_a_way_back(arena, monkeypatch):
         patch.setattr(Copy, "wait", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(moment), print, Steps())
-    monkeypatch.setattr(bootstrap, "start_primary", Mock(side_effect=CitadelleError("non")))
+    monkeypatch.setattr(startup, "start_primary", Mock(side_effect=CitadelleError("non")))
     with pytest.raises(CitadelleError, match=r"restore\.cancel"):
         in_place.run(arena, Request(moment), pytest.fail, Steps())
 

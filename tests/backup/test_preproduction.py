@@ -7,7 +7,7 @@ import psycopg
 import pyrage
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.clients import connect, engine
 from citadelle.clients.oneoff.confined import owned
@@ -105,7 +105,7 @@ def preproduction(arena, dumps):
         with raised("recette", EXTRA_DATABASES="recette", LOAD_MASKED_ONLY="oui") as cluster:
             yield cluster
     finally:
-        bootstrap.up(arena)
+        startup.up(arena)
 
 
 def test_a_second_refresh_replaces_the_first_and_neither_has_a_name(preproduction, dumps, tmp_path):

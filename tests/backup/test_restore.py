@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.switchover import switchover
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
@@ -146,10 +146,10 @@ def test_whole_cluster_goes_back(
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(accident.before), lambda _: None, Steps())
     with pytest.raises(CitadelleError, match="restauration est inachevée"):
-        bootstrap.up(arena)
+        startup.up(arena)
     assert in_progress(arena) == {"restore": f'invoke restore --to "{accident.before}"'}
     with monkeypatch.context() as interrupted:
-        interrupted.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
+        interrupted.setattr(startup, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(accident.before), pytest.fail, Steps())
 

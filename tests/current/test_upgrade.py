@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, postgres
@@ -154,11 +154,11 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DELETE FROM dossiers")
     with pytest.MonkeyPatch.context() as cut:
-        cut.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
+        cut.setattr(startup, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             upgrade.roll_back(cluster, Steps())
     with pytest.raises(CitadelleError, match="invoke upgrade --back"):
-        bootstrap.up(Cluster.load(arena.home))
+        startup.up(Cluster.load(arena.home))
     upgrade.roll_back(Cluster.load(arena.home), Steps())
 
     after = Cluster.load(arena.home)

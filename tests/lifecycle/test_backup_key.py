@@ -15,7 +15,7 @@ import psycopg
 import pytest
 
 from citadelle import pki
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.procedures import backup_key, departure, rotation
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
@@ -146,7 +146,7 @@ def site(tmp_path_factory):
         encryption.encrypt(home, [alice.recipient, bob.recipient])
         found = Site(home, minio, folder)
         try:
-            bootstrap.up(found.cluster)
+            startup.up(found.cluster)
             sql(found.cluster, "CREATE TABLE public.writes (n int)")
             yield found
         finally:

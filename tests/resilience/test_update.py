@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -50,7 +50,7 @@ def outdated() -> Iterator[Cluster]:
         image_build.build(cluster, Steps())
         for stage, package in PACKAGES.items():
             hold_back(images.name(cluster.topology, stage), package)
-        bootstrap.up(cluster)
+        startup.up(cluster)
         yield cluster
     finally:
         ca = pki.fingerprint(cluster.home)

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, ROOT
@@ -38,7 +38,7 @@ def sanitized():
     cluster = sandbox.prepare("sanitizers")
     try:
         sanitize_image(cluster)
-        bootstrap.up(cluster)
+        startup.up(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

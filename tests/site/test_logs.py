@@ -14,7 +14,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import lifecycle, readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
@@ -113,7 +113,7 @@ def scene() -> Iterator[Scene]:
     cluster = sandbox.prepare("logs", SUBNET=str(subnet), SYSLOG_ADDRESS=collector)
     name = f"intrus_{secrets.token_hex(4)}"
     try:
-        bootstrap.up(cluster)
+        startup.up(cluster)
         prometheus, count = (
             Prometheus(cluster),
             'citadelle_refused_logins_total{entry="pgbouncer1"}',

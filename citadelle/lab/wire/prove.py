@@ -6,7 +6,7 @@ import secrets
 import shutil
 from pathlib import Path
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.audit.inspection import versions
 from citadelle.audit.reads import fresh
 from citadelle.base import pages
@@ -55,7 +55,7 @@ def run(cluster: Cluster, reports: Path) -> Result:
         CitadelleError: the scenario or a capture failed, so nothing is proven.
     """
     pages.forget(reports, wire_report.STEM)
-    bootstrap.create(cluster)
+    startup.create(cluster)
     canary = f"CANARI-{secrets.token_hex(12)}"
     traffic = Scenario(cluster, canary, canary_values(cluster.settings, canary))
     directory = cluster.home.build / "wire"
@@ -67,7 +67,7 @@ def run(cluster: Cluster, reports: Path) -> Result:
             receivers.alert_servers(cluster),
         ):
             with steps.step("Cluster monté depuis rien"):
-                bootstrap.up(cluster)
+                startup.up(cluster)
             traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
                 receivers.wait_for_log(cluster, canary)

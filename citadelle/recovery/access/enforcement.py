@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -83,7 +83,7 @@ def run(
 def start_cluster(cluster: Cluster, steps: Steps) -> list[str]:
     """Start the rest of the cluster; return, in French, what databases.yml could not apply."""
     try:
-        bootstrap.up(cluster, steps=steps)
+        startup.up(cluster, steps=steps)
     except declared.RefusedError as error:
         return ["Ceci reste à corriger, avant « invoke up » :", *str(error).splitlines()]
     return []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import etcd_member, lifecycle
 from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
@@ -112,7 +112,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
                 image = cluster.topology.there(compose.image(cluster, "pod"), node)
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
-    return bootstrap.up(cluster)
+    return startup.up(cluster)
 
 
 def _refuse_quarantined(cluster: Cluster) -> None:

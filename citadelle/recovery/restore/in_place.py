@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.checks import refusals
 from citadelle.apply.components import lifecycle, reload
 from citadelle.apply.degraded import missed_restore, withdrawn_access
@@ -131,7 +131,7 @@ def _today(copy: Copy, moment: float) -> snapshot.Snapshot | None:
 def _prepare(cluster: Cluster, steps: Steps) -> None:
     """Start everything but PostgreSQL; etcd then shows whether the two sites are one cluster."""
     doubts = operations.unconfirmed(cluster)
-    bootstrap.prepare(cluster, steps)
+    startup.prepare(cluster, steps)
     if operations.Kind.TAKEOVER in doubts and len(cluster.etcd) > 1:
         for member in assessment.remote_etcd_members(cluster.topology):
             if quorum.has_own_quorum(cluster, member):
@@ -252,7 +252,7 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
     with steps.step(f"{copy.pod} : primaire"):
         copy.remove()
         try:
-            bootstrap.start_primary(cluster, copy.pod)
+            startup.start_primary(cluster, copy.pod)
         except CitadelleError as error:
             lifecycle.stop_postgres(cluster)
             if resumed:  # it may have accepted writes, so both data sets are kept
@@ -330,10 +330,10 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     primaries = [node for node, role in roles.items() if role == PatroniRole.PRIMARY]
     if len(primaries) == 1:
         # Start the former primary first: it stopped last, and a replica may lack its last commits.
-        bootstrap.prepare(cluster, steps)
+        startup.prepare(cluster, steps)
         missed_restore.release_cancelled(cluster)
-        bootstrap.start_primary(cluster, primaries[0])
-    steps.durations += bootstrap.up(cluster).durations
+        startup.start_primary(cluster, primaries[0])
+    steps.durations += startup.up(cluster).durations
     return "Le cluster sert de nouveau ses données d'avant la restauration."
 
 

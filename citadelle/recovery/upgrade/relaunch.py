@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import installation, lifecycle
 from citadelle.apply.nodes import join
 from citadelle.apply.switchover import pause
@@ -89,7 +89,7 @@ def serve_from(
         etcd.forget_primary(new, text.partition("system identifier:")[2].split()[0])
     installation.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
-        bootstrap.start_primary(new, node)
+        startup.start_primary(new, node)
         # HAProxy is still stopped, so no client gets in yet.
         collations.forget_versions(collations.on_primary(new), providers)
         if change.stage is Stage.UNDONE:
@@ -146,7 +146,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
         leader = change.kept
         with steps.step(f"{leader} : primaire, PostgreSQL {change.before}"):
             etcd.forget_primary(left)
-            bootstrap.start_primary(left, leader)
+            startup.start_primary(left, leader)
         upgrade_state.save(old.home, dataclasses.replace(change, stage=Stage.UNDONE))
         text = (
             f"{change.node} s'est tu : PostgreSQL {change.before} sert sur {leader}, rien n'est "

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.checks import version_check
 from citadelle.apply.components import readiness
 from citadelle.apply.plan import planner
@@ -275,10 +275,10 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
         if not data.undo(change.before):
             raise
         upgrade_state.forget(old.home)
-        bootstrap.start_primary(old, change.node)
+        startup.start_primary(old, change.node)
         relaunch.admit_clients(old, change.node, steps)
         held.resume()
-        bootstrap.up(old)
+        startup.up(old)
         raise CitadelleError(
             f"{error}\nPostgreSQL {change.before} sert comme avant, rien n'est perdu."
         ) from None
@@ -287,7 +287,7 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
 
 def _finish(cluster: Cluster, steps: Steps) -> None:
     """Run the steps that clients need not wait for."""
-    bootstrap.prepare(cluster, steps)
+    startup.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
     with steps.step(ANALYZED) as report:
         problems = pg_upgrade.update_and_analyze(collations.on_primary(cluster), report)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.checks import first_start
 from citadelle.apply.components import lifecycle
 from citadelle.apply.record import workstation
@@ -40,14 +40,14 @@ def test_first_start_may_be_interrupted_and_run_again(cluster):
 
 def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monkeypatch):
     """The folder has no .env here, like a vault whose files this version cannot read yet."""
-    monkeypatch.setattr(bootstrap.operations, "check", lambda *_: None)
+    monkeypatch.setattr(startup.operations, "check", lambda *_: None)
     monkeypatch.setattr(lifecycle, "running", lambda _: set())
-    monkeypatch.setattr(bootstrap.disk_moves, "resume", lambda *_: False)
-    monkeypatch.setattr(bootstrap, "prepare", lambda *_: pytest.fail("The cluster was started."))
+    monkeypatch.setattr(startup.disk_moves, "resume", lambda *_: False)
+    monkeypatch.setattr(startup, "prepare", lambda *_: pytest.fail("The cluster was started."))
     workstation.adopt(cluster.home)
 
     with refused():
-        bootstrap.up(cluster)
+        startup.up(cluster)
 
 
 def test_vault_of_a_cluster_that_has_its_data_is_accepted(cluster, monkeypatch):

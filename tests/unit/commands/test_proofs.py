@@ -10,7 +10,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import Task
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.audit import runner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -29,7 +29,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
         (tmp_path / name).write_text("ancien", encoding="utf-8")
     monkeypatch.setattr("citadelle.base.pages.REPORTS", tmp_path)
     monkeypatch.setattr(proofs, "current_cluster", lambda: factory.cluster(Home(tmp_path)))
-    for module, name in ((engine, "require"), (bootstrap, "create"), (runner, "run")):
+    for module, name in ((engine, "require"), (startup, "create"), (runner, "run")):
         monkeypatch.setattr(module, name, refuse)
     return tmp_path
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.apply.procedures import restart
 from citadelle.base.errors import CitadelleError
@@ -44,13 +44,13 @@ def test_saved_record_is_read_back(home: Home) -> None:
 def test_up_is_refused_after_a_takeover(home: Home) -> None:
     """`up` is refused, because it would start the lost site."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
-        bootstrap.up(factory.cluster(home))
+        startup.up(factory.cluster(home))
 
 
 def test_create_is_refused_after_a_takeover(home: Home) -> None:
     """`create` is refused, because recreated containers would restart by themselves."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
-        bootstrap.create(factory.cluster(home))
+        startup.create(factory.cluster(home))
 
 
 def test_down_is_refused_after_a_takeover(home: Home) -> None:

@@ -24,7 +24,7 @@ def cluster(certified_cluster, tmp_path, monkeypatch):
     home = Home(shutil.copytree(certified_cluster.home.path, tmp_path / "site"))
     TAKEOVER.save(home)
     monkeypatch.setattr(records, "of_takeover", lambda *_: records.Verdict.UNKNOWN)
-    monkeypatch.setattr(in_place.bootstrap, "prepare", lambda *_: None)
+    monkeypatch.setattr(in_place.startup, "prepare", lambda *_: None)
     return replace(certified_cluster, home=home)
 
 

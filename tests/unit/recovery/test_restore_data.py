@@ -52,12 +52,12 @@ def postgres(engines, monkeypatch):
     monkeypatch.setattr(Patroni, "leader", lambda _self: state.leader)
     monkeypatch.setattr(etcd, "read_keys", lambda _cluster: etcd.Keys())
     monkeypatch.setattr(in_place.operations, "check", lambda *_: None)
-    bootstrap = SimpleNamespace(
+    startup = SimpleNamespace(
         prepare=lambda *_: None,
         start_primary=lambda _cluster, node: setattr(state, "leader", node),
         up=lambda _cluster: Steps(),
     )
-    monkeypatch.setattr(in_place, "bootstrap", bootstrap)
+    monkeypatch.setattr(in_place, "startup", startup)
     monkeypatch.setattr(
         in_place.lifecycle, "stop_postgres", lambda _cluster: setattr(state, "leader", None)
     )
@@ -115,16 +115,16 @@ def test_primary_that_fails_to_start_can_be_cancelled_only_if_it_never_served(
     engines, postgres, resumed
 ):
     """An earlier run, which this one resumes, may have started it."""
-    cluster, start = engines.cluster, in_place.bootstrap.start_primary
+    cluster, start = engines.cluster, in_place.startup.start_primary
 
     def fail(*_):
         raise CitadelleError("pg1 ne démarre pas.")
 
     restore_state.write(cluster, "pg1", SETTLED, REQUEST.identity)
-    in_place.bootstrap.start_primary = fail
+    in_place.startup.start_primary = fail
     with pytest.raises(CitadelleError, match="ne démarre pas"):
         in_place._start_primary(in_place.copy_of(cluster), Steps(), resumed=resumed)
-    in_place.bootstrap.start_primary = start
+    in_place.startup.start_primary = start
 
     if resumed:
         with pytest.raises(CitadelleError, match="Aucune restauration à annuler"):

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import startup
 from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
@@ -46,7 +45,7 @@ def raised(
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:
-        startup.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

@@ -3,11 +3,12 @@
 `run` is the whole sequence, which `up`, `roll` and `update` follow:
 
 1. `prepare` compares the desired state with the observed one (plan/), and refuses a plan that must
-   not run (plan_checks.py). `invoke plan` stops there.
+   not run (checks/). `invoke plan` stops there.
 2. The caller approves the plan, and one round carries it out (rounds.py).
 3. The cluster is planned again. Steps 2 and 3 repeat until the plan is empty.
 4. The last checks show that the cluster serves its clients (finishing.py).
 
+A first start is no different: its plan has one action, which starts everything (startup.py).
 An interrupted change keeps no list of remaining steps: the next run plans from what it observes.
 `apply_online` is a shorter path for the commands that restart nothing.
 """
@@ -19,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import dispatch, finishing, rounds
+from citadelle.apply import dispatch, finishing, rounds, startup
 from citadelle.apply.checks import ldap_check, libraries, plan_checks, refusals
 from citadelle.apply.components import installation, lifecycle, readiness
 from citadelle.apply.degraded import access_changes, withdrawn_access
@@ -105,7 +106,12 @@ def run(
         return _repair_during_maintenance(operation, plan, scope, approve)
     _keep_substitute_standby(operation, plan)
 
-    last_plan = _converge(operation, plan, scope, approve)
+    try:
+        last_plan = _converge(operation, plan, scope, approve)
+    except startup.RefusedAtStartError:
+        # No further round runs, but a cluster that serves needs its first backup.
+        finishing.finish(operation, _plan(cluster, scope))
+        raise
     status_after = finishing.finish(operation, last_plan)
 
     # A certificate of the site's CA enters service in stages, and each stage is a change that

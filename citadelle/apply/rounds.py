@@ -45,8 +45,8 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
             join.add(cluster, joining, steps)
             return replace(scope, balancers_first=True)
         full_replicas = on_full_disk - {plan.observed.health.leader}
-        spare = _serving(plan) - full_replicas
-        steps.durations += startup.up(cluster, spare).durations
+        spare = plan.serving - full_replicas
+        startup.start(cluster, steps, spare)
         return scope
 
     _change_running_nodes(operation, plan)
@@ -62,7 +62,7 @@ def _replace_all(operation: OperationContext, action: Action) -> None:
         # new containers are incompatible.
         environment = compose.env_file(compose.wanted(cluster))
         files.replace(cluster.home.replacing, environment.encode())
-    steps.durations += startup.up(cluster).durations
+    startup.start(cluster, steps)
 
 
 def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:
@@ -92,24 +92,6 @@ def _require_libraries(operation: OperationContext, plan: Plan) -> None:
         installation.build_images(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
         libraries.check_new_image(operation.cluster, plan, leader)
-
-
-def _serving(plan: Plan) -> set[str]:
-    """Return the serving containers, which a start must skip: they are replaced node by node."""
-    health, topology = plan.observed.health, plan.desired.topology
-    if not health.leader:
-        return set()
-    healthy = {name for name, state in health.containers.items() if state == "healthy"}
-    streaming = {member.name for member in health.members if member.is_streaming}
-    not_streaming = set(topology.pg) - streaming
-    closed_pods = {f"{pooler}-net" for pooler in health.closed}
-    working = (healthy - not_streaming - closed_pods) | {health.leader}
-    serving = set()
-    for container in topology.containers:
-        pause_container = topology.services(container.node)[0]
-        if container.name in working and pause_container in working:
-            serving.add(container.name)
-    return serving
 
 
 def _validate(operation: OperationContext, plan: Plan) -> None:

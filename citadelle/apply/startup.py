@@ -1,4 +1,7 @@
-"""Start a cluster from any state, step by step: images, files, etcd, then PostgreSQL."""
+"""Carry out a plan's start action, from any state: images, files, etcd, then PostgreSQL.
+
+The action ends when the cluster serves. The executor then plans again, as after any other round.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NoReturn
 
 from citadelle.apply.checks import first_start, refusals, version_check
-from citadelle.apply.components import (
-    dynamic_config,
-    etcd_member,
-    installation,
-    lifecycle,
-    readiness,
-    reload,
-)
+from citadelle.apply.components import dynamic_config, installation, lifecycle, readiness, reload
 from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.nodes import disk_moves, election
 from citadelle.apply.record import recording
@@ -34,22 +30,27 @@ from citadelle.model.topology.roles import Role
 from citadelle.observe import diagnosis, etcd_checks, operations
 
 
-def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None) -> Steps:
+class RefusedAtStartError(declared.RefusedError):
+    """The cluster has started and serves, but PostgreSQL has refused some declarations."""
+
+
+def start(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
     """Start the cluster as described, from any state; replace all outdated containers at once.
 
     The containers in ``spare`` are serving clients, and are left untouched.
 
     Raises:
+        RefusedAtStartError: once the cluster serves.
         CitadelleError: before anything is touched if something is missing, or later with the step
             that timed out.
     """
     operations.check(cluster, operations.Step.START)
-    steps, ran = steps or Steps(), lifecycle.running(cluster)
+    ran = lifecycle.running(cluster)
     disk_moves.resume(cluster, steps)
     first_start.check_volumes(cluster)
     first_start.begin(cluster.home)
     if absent := absent_disks(cluster):
-        _up_without(cluster, steps, absent, spare)
+        _start_without(cluster, steps, absent, spare)
     withdrawn_access.remember_rules(cluster)
     prepare(cluster, steps, spare)
     missed_restore.reset_returned(cluster, steps)
@@ -83,15 +84,10 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         readiness.wait_endpoints(cluster)
     with steps.step("Santé de tous les conteneurs"):
         readiness.wait_healthy(cluster)
-    if not spare:  # else the primary may not archive yet
-        backups.ensure_first(cluster, steps)
-        etcd_member.place_leader(cluster, steps)
     # This ends an interrupted `rotate`: every component now has the passwords of .env.
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
-    disk_moves.clean_up(cluster)
     _report_problems(cluster, refused)
-    return steps
 
 
 def _replace_full_primary(cluster: Cluster, steps: Steps, spare: Collection[str]) -> set[str]:
@@ -111,11 +107,11 @@ def _replace_full_primary(cluster: Cluster, steps: Steps, spare: Collection[str]
 
 
 def _report_problems(cluster: Cluster, refused: declared.RefusedError | None) -> None:
-    """Warn of the extensions that have lost their library, and raise what `reconcile` returned."""
+    """Warn of the extensions that have lost their library, and raise the refusal, if any."""
     for line in extensions.broken(cluster.topology, Patroni(cluster).require_leader()):
         console.print(f"[red]✘[/] {plain(line)}", soft_wrap=True)
     if refused:
-        raise refused
+        raise RefusedAtStartError(str(refused)) from refused
 
 
 def _start_postgres(cluster: Cluster, ran: Collection[str], spare: Collection[str]) -> None:
@@ -151,7 +147,7 @@ def _require_all_data(cluster: Cluster) -> None:
         )
 
 
-def _up_without(
+def _start_without(
     cluster: Cluster, steps: Steps, absent: Mapping[str, str], spare: Collection[str]
 ) -> NoReturn:
     """Start the nodes that have their disks, then raise CitadelleError for the ``absent`` ones."""

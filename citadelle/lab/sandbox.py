@@ -16,7 +16,9 @@ from pathlib import Path
 from dotenv import dotenv_values
 
 from citadelle import pki
+from citadelle.apply import executor
 from citadelle.apply.components import teardown
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.record import workstation
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
@@ -102,6 +104,11 @@ def prepare(
     cluster = Cluster.load(place)
     pki.ensure(cluster)
     return cluster
+
+
+def start(cluster: Cluster) -> None:
+    """Start a test cluster as `invoke up --yes` does."""
+    executor.run(OperationContext(cluster), approve=lambda _plan: None)
 
 
 def build_settings(site: Home) -> dict[str, str]:

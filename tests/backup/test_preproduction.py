@@ -7,13 +7,13 @@ import psycopg
 import pyrage
 import pytest
 
-from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.clients import connect, engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.databases.dump.source import Source
+from citadelle.lab import sandbox
 from citadelle.recovery.restore import copies, dump_copy, side_copy
 from tests.arena import raised
 from tests.backup._repository import now, refused, take
@@ -105,7 +105,7 @@ def preproduction(arena, dumps):
         with raised("recette", EXTRA_DATABASES="recette", LOAD_MASKED_ONLY="oui") as cluster:
             yield cluster
     finally:
-        startup.up(arena)
+        sandbox.start(arena)
 
 
 def test_a_second_refresh_replaces_the_first_and_neither_has_a_name(preproduction, dumps, tmp_path):

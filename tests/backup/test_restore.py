@@ -146,7 +146,7 @@ def test_whole_cluster_goes_back(
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(accident.before), lambda _: None, Steps())
     with pytest.raises(CitadelleError, match="restauration est inachevée"):
-        startup.up(arena)
+        startup.start(arena, Steps())
     assert in_progress(arena) == {"restore": f'invoke restore --to "{accident.before}"'}
     with monkeypatch.context() as interrupted:
         interrupted.setattr(startup, "start_primary", Mock(side_effect=KeyboardInterrupt))

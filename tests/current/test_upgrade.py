@@ -158,7 +158,7 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
         with pytest.raises(KeyboardInterrupt):
             upgrade.roll_back(cluster, Steps())
     with pytest.raises(CitadelleError, match="invoke upgrade --back"):
-        startup.up(Cluster.load(arena.home))
+        startup.start(Cluster.load(arena.home), Steps())
     upgrade.roll_back(Cluster.load(arena.home), Steps())
 
     after = Cluster.load(arena.home)

@@ -15,7 +15,6 @@ import psycopg
 import pytest
 
 from citadelle import pki
-from citadelle.apply import startup
 from citadelle.apply.procedures import backup_key, departure, rotation
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
@@ -146,7 +145,7 @@ def site(tmp_path_factory):
         encryption.encrypt(home, [alice.recipient, bob.recipient])
         found = Site(home, minio, folder)
         try:
-            startup.up(found.cluster)
+            sandbox.start(found.cluster)
             sql(found.cluster, "CREATE TABLE public.writes (n int)")
             yield found
         finally:

@@ -8,7 +8,6 @@ import sys
 import pytest
 from dotenv import dotenv_values
 
-from citadelle.apply import startup
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine
 from citadelle.deploy import compose, containers
@@ -43,7 +42,7 @@ def succeed(cluster, *task, **variables):
 def live():
     cluster = sandbox.prepare("exported")
     try:
-        startup.up(cluster)
+        sandbox.start(cluster)
         sql(cluster, WRITE)
         yield cluster
     finally:

@@ -7,7 +7,6 @@ import sys
 
 import pytest
 
-from citadelle.apply import startup
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, ROOT
 from citadelle.lab import sandbox
 from citadelle.lab.verify.selection import CI, LEVELS
@@ -26,7 +25,7 @@ def site():
     """A running cluster with its own data, extensions and settings."""
     cluster = sandbox.prepare("harmless")
     try:
-        startup.up(cluster)
+        sandbox.start(cluster)
         site_state.seed(cluster)
         yield Cluster.load(cluster.home)
     finally:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -50,7 +49,7 @@ def outdated() -> Iterator[Cluster]:
         image_build.build(cluster, Steps())
         for stage, package in PACKAGES.items():
             hold_back(images.name(cluster.topology, stage), package)
-        startup.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         ca = pki.fingerprint(cluster.home)

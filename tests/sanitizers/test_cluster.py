@@ -5,7 +5,6 @@ import sys
 
 import pytest
 
-from citadelle.apply import startup
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, ROOT
@@ -38,7 +37,7 @@ def sanitized():
     cluster = sandbox.prepare("sanitizers")
     try:
         sanitize_image(cluster)
-        startup.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

@@ -14,7 +14,6 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import startup
 from citadelle.apply.components import lifecycle, readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
@@ -113,7 +112,7 @@ def scene() -> Iterator[Scene]:
     cluster = sandbox.prepare("logs", SUBNET=str(subnet), SYSLOG_ADDRESS=collector)
     name = f"intrus_{secrets.token_hex(4)}"
     try:
-        startup.up(cluster)
+        sandbox.start(cluster)
         prometheus, count = (
             Prometheus(cluster),
             'citadelle_refused_logins_total{entry="pgbouncer1"}',

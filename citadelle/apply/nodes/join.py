@@ -30,7 +30,7 @@ from citadelle.observe.operations import dr_state
 def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes that have no container yet, if they can join without stopping the others.
 
-    Otherwise return nothing: `startup.up` then starts everything.
+    Otherwise return nothing: `startup.start` then starts everything.
     """
     topology, words = cluster.topology, containers.health(cluster)
     nodes = topology.present(topology.nodes)

@@ -85,6 +85,24 @@ class Plan:
         """Whether the plan starts, stops and replaces no container."""
         return all(action.kind in ONLINE for action in self.actions)
 
+    @property
+    def serving(self) -> set[str]:
+        """The serving containers, which a start must skip: they are replaced node by node."""
+        health, topology = self.observed.health, self.desired.topology
+        if not health.leader:
+            return set()
+        healthy = {name for name, state in health.containers.items() if state == "healthy"}
+        streaming = {member.name for member in health.members if member.is_streaming}
+        not_streaming = set(topology.pg) - streaming
+        closed_pods = {f"{pooler}-net" for pooler in health.closed}
+        working = (healthy - not_streaming - closed_pods) | {health.leader}
+        serving = set()
+        for container in topology.containers:
+            pause_container = topology.services(container.node)[0]
+            if container.name in working and pause_container in working:
+                serving.add(container.name)
+        return serving
+
     def of(self, *kinds: Kind) -> list[Action]:
         """Return the actions of some kinds."""
         return [action for action in self.actions if action.kind in kinds]

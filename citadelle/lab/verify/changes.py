@@ -118,6 +118,7 @@ TABLE = {
     "citadelle/model/catalog*": "databases",
     "citadelle/recovery/upgrade/*": "current:upgrade",
     # Failover and changes to a running cluster.
+    "citadelle/recovery/resumption.py": "backup current:upgrade chaos:repairs",
     "citadelle/recovery/dr/*": "chaos:takeover chaos:repairs chaos:history",
     "citadelle/recovery/repair/*": "chaos:repairs chaos:restraint",
     "citadelle/apply/switchover/*": "chaos:switchover chaos:pooled_switchover chaos:roll busy",

@@ -20,7 +20,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from xml.etree import ElementTree
 
-from citadelle.apply import startup
 from citadelle.base.call_log import ignoring
 from citadelle.base.environment import prepare as prepare_environment
 from citadelle.base.errors import CitadelleError
@@ -254,7 +253,7 @@ def _sandbox(*, quick: bool) -> Iterator[dict[str, str]]:
     cluster = sandbox.prepare("verify", BACKUP_ARCHIVE_SECONDS="20", **mode)
     console.print(f"Cluster à part : « {cluster.name} ».")
     try:
-        startup.up(cluster)
+        sandbox.start(cluster)
         yield {HOME_VARIABLE: str(cluster.home.path), DISPOSABLE_VARIABLE: "1"}
     except CitadelleError:
         sandbox.save_logs([cluster.home], _logs(CLUSTER) / "demarrage.log")

@@ -67,7 +67,7 @@ def run(cluster: Cluster, reports: Path) -> Result:
             receivers.alert_servers(cluster),
         ):
             with steps.step("Cluster monté depuis rien"):
-                startup.up(cluster)
+                sandbox.start(cluster)
             traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
                 receivers.wait_for_log(cluster, canary)

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
-from citadelle.apply import startup
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -20,6 +19,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.parsing.variables import SECOND_SUFFIX
 from citadelle.model.topology import Topology
+from citadelle.recovery import resumption
 from citadelle.recovery.access import report, snapshot, undone
 from citadelle.recovery.access.comparison import Comparison
 from citadelle.recovery.access.snapshot import Account, Stored
@@ -83,7 +83,7 @@ def run(
 def start_cluster(cluster: Cluster, steps: Steps) -> list[str]:
     """Start the rest of the cluster; return, in French, what databases.yml could not apply."""
     try:
-        startup.up(cluster, steps=steps)
+        resumption.resume_service(cluster, steps)
     except declared.RefusedError as error:
         return ["Ceci reste à corriger, avant « invoke up » :", *str(error).splitlines()]
     return []

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 
-from citadelle.apply import startup
 from citadelle.apply.components import etcd_member, lifecycle
 from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
@@ -19,6 +18,7 @@ from citadelle.deploy import compose, containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis, operations
+from citadelle.recovery import resumption
 
 # These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
 KNOWN_KEYS = frozenset(
@@ -112,7 +112,9 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
                 image = cluster.topology.there(compose.image(cluster, "pod"), node)
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
-    return startup.up(cluster)
+    steps = Steps()
+    resumption.resume_service(cluster, steps)
+    return steps
 
 
 def _refuse_quarantined(cluster: Cluster) -> None:

@@ -31,6 +31,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import operations
 from citadelle.observe.operations import restore_state
 from citadelle.observe.operations.restore_state import CANCELLING, FORMER, PENDING, RESTORING
+from citadelle.recovery import resumption
 from citadelle.recovery.access import enforcement, report, snapshot
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.restore import copies, target
@@ -333,7 +334,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
         startup.prepare(cluster, steps)
         missed_restore.release_cancelled(cluster)
         startup.start_primary(cluster, primaries[0])
-    steps.durations += startup.up(cluster).durations
+    resumption.resume_service(cluster, steps)
     return "Le cluster sert de nouveau ses données d'avant la restauration."
 
 

@@ -36,6 +36,7 @@ from citadelle.model.topology.disk_layout import wal
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import FORMER, TRASH, Change, Stage
+from citadelle.recovery import resumption
 from citadelle.recovery.access import enforcement, snapshot
 from citadelle.recovery.access.report import show
 from citadelle.recovery.restore import target
@@ -278,7 +279,7 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
         startup.start_primary(old, change.node)
         relaunch.admit_clients(old, change.node, steps)
         held.resume()
-        startup.up(old)
+        resumption.resume_service(old, Steps())
         raise CitadelleError(
             f"{error}\nPostgreSQL {change.before} sert comme avant, rien n'est perdu."
         ) from None

@@ -7,6 +7,7 @@ from citadelle.apply.checks import first_start
 from citadelle.apply.components import lifecycle
 from citadelle.apply.record import workstation
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import pgbackrest
 from citadelle.machines import preflight
@@ -47,7 +48,7 @@ def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monk
     workstation.adopt(cluster.home)
 
     with refused():
-        startup.up(cluster)
+        startup.start(cluster, Steps())
 
 
 def test_vault_of_a_cluster_that_has_its_data_is_accepted(cluster, monkeypatch):

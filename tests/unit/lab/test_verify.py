@@ -18,7 +18,6 @@ from types import SimpleNamespace
 import pytest
 
 import noxfile
-from citadelle.apply import startup
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
@@ -251,7 +250,7 @@ def fake_sandbox(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     place = Home(tmp_path / "apart")
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(sandbox, "prepare", lambda _purpose, **_: factory.cluster(place))
-    monkeypatch.setattr(startup, "up", lambda *_: None)
+    monkeypatch.setattr(sandbox, "start", lambda *_: None)
     monkeypatch.setattr(sandbox, "remove", lambda _place: [])
     monkeypatch.setattr(sandbox, "save_logs", lambda *_: None)
 
@@ -285,7 +284,7 @@ def test_cluster_that_cannot_be_removed(monkeypatch: pytest.MonkeyPatch, reports
 @pytest.mark.usefixtures("fake_sandbox")
 def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
     """None of the stages that need the cluster runs."""
-    monkeypatch.setattr(startup, "up", refuse)
+    monkeypatch.setattr(sandbox, "start", refuse)
     nox = Nox(etcd=junit(tests=3))
 
     assert play(monkeypatch, nox, "etcd") == 1
@@ -330,7 +329,7 @@ def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports, sour
 def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
     """Every stage that would use the cluster has already passed."""
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
-    monkeypatch.setattr(startup, "up", refuse)
+    monkeypatch.setattr(sandbox, "start", refuse)
 
     assert play(monkeypatch, Nox(), "etcd", "--resume") == 0
 

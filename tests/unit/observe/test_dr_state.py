@@ -10,6 +10,7 @@ from citadelle.apply import startup
 from citadelle.apply.components import teardown
 from citadelle.apply.procedures import restart
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.lab import sandbox
 from citadelle.lab.faults import command
@@ -44,7 +45,7 @@ def test_saved_record_is_read_back(home: Home) -> None:
 def test_up_is_refused_after_a_takeover(home: Home) -> None:
     """`up` is refused, because it would start the lost site."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
-        startup.up(factory.cluster(home))
+        startup.start(factory.cluster(home), Steps())
 
 
 def test_create_is_refused_after_a_takeover(home: Home) -> None:

@@ -55,9 +55,9 @@ def postgres(engines, monkeypatch):
     startup = SimpleNamespace(
         prepare=lambda *_: None,
         start_primary=lambda _cluster, node: setattr(state, "leader", node),
-        up=lambda _cluster: Steps(),
     )
     monkeypatch.setattr(in_place, "startup", startup)
+    monkeypatch.setattr(in_place.resumption, "resume_service", lambda *_: None)
     monkeypatch.setattr(
         in_place.lifecycle, "stop_postgres", lambda _cluster: setattr(state, "leader", None)
     )

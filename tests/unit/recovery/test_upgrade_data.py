@@ -122,10 +122,9 @@ def service(engines, monkeypatch):
     state = SimpleNamespace(leader="pg1", paused=True)
     state.resume = lambda: setattr(state, "paused", False)
     upgrade_state.save(engines.cluster.home, CHANGE)
-    startup = SimpleNamespace(
-        start_primary=lambda _cluster, node: setattr(state, "leader", node), up=lambda _: None
-    )
+    startup = SimpleNamespace(start_primary=lambda _cluster, node: setattr(state, "leader", node))
     monkeypatch.setattr(upgrade, "startup", startup)
+    monkeypatch.setattr(upgrade.resumption, "resume_service", lambda *_: None)
     monkeypatch.setattr(upgrade.containers, "unreachable", lambda *_: [])
     monkeypatch.setattr(Patroni, "leader", lambda _self: state.leader)
     monkeypatch.setattr(relaunch, "stop", lambda *_, **__: setattr(state, "leader", None))

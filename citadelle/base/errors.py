@@ -1,5 +1,7 @@
 """Define the exceptions that are shown to the operator as a message, without a traceback."""
 
+from citadelle.base.lock_state import LockState
+
 
 class CitadelleError(Exception):
     """An operator's mistake or an environment that is not ready.
@@ -10,8 +12,9 @@ class CitadelleError(Exception):
 
 
 class BusyError(CitadelleError):
-    """A lock is held; ``holder`` is its record, which begins with « invoke TASK »."""
+    """A lock is held; ``holder`` begins with « invoke TASK », and is empty if unknown."""
 
-    def __init__(self, what: str, holder: str) -> None:
-        super().__init__(f"{what} : {holder}. Attendez sa fin.")
+    def __init__(self, what: str, holder: str, state: LockState = LockState.BUSY) -> None:
+        super().__init__(f"{what} : {holder or '?'}. Attendez sa fin.")
         self.holder = holder
+        self.state = state

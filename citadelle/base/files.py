@@ -12,6 +12,7 @@ from datetime import datetime
 from pathlib import Path
 
 from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base.lock_state import LockState
 
 
 def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
@@ -77,7 +78,9 @@ def digest(path: Path, algorithm: str) -> str:
 
 
 @contextmanager
-def locked(path: Path, what: str, *, wait: bool = False, note: str = "") -> Iterator[None]:
+def locked(
+    path: Path, what: str, *, wait: bool = False, state: LockState = LockState.BUSY
+) -> Iterator[None]:
     """Hold an exclusive lock on a file; the kernel releases it if this process dies.
 
     Raises:
@@ -89,11 +92,14 @@ def locked(path: Path, what: str, *, wait: bool = False, note: str = "") -> Iter
             fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
         except BlockingIOError:
             file.seek(0)
-            raise BusyError("Une autre commande travaille déjà ici", file.read().strip()) from None
+            holder, _, value = file.read().strip().partition("\n")
+            raise BusyError(
+                "Une autre commande travaille déjà ici", holder, LockState.read(value)
+            ) from None
         now = datetime.now().astimezone()
-        who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}{note}\n"
+        who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}{state.note}"
         # Recording the owner is optional: a command that frees a full disk must not fail here.
         with suppress(OSError):
             file.truncate(0)
-            os.write(file.fileno(), who.encode())
+            os.write(file.fileno(), f"{who}\n{state}\n".encode())
         yield

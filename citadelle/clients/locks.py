@@ -24,10 +24,11 @@ from citadelle import pki
 from citadelle.base import files, program
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base.lock_state import LockState
 from citadelle.base.needs import DECLARATIONS, NODES, REPOSITORY, Needs
 from citadelle.base.workspace import Home
 from citadelle.clients.ssh import operator_lock
-from citadelle.clients.ssh.operator_lock import Holder, Request, State
+from citadelle.clients.ssh.operator_lock import Holder, Request
 from citadelle.model.topology import inventory
 
 # A brief holder is waited for this long. It may be stuck on the very outage that an urgent command
@@ -54,7 +55,7 @@ class _Group:
     """Resources that were taken together."""
 
     resources: Sequence[str]
-    state: State
+    state: LockState
     holder: Holder | None = None
     in_folder: ExitStack = field(default_factory=ExitStack)
 
@@ -74,17 +75,18 @@ class _Command:
 
     def take(self, resources: Sequence[str], *, patient: bool = False) -> ExitStack:
         """Apply the rule, and return the stack that releases the resources."""
-        deadline, announced = time.monotonic() + BRIEF_SECONDS, ""
+        deadline, announced = time.monotonic() + BRIEF_SECONDS, None
         # The nodes come last, so that they are not held while the rest is waited for.
         resources, unnamed = sorted(resources, key=lambda one: one == NODES), 0
         while True:
             try:
                 return self._try(resources)
             except BusyError as busy:
-                if busy.holder in ("", "?") and unnamed < UNNAMED_TRIES:
+                if not busy.holder and unnamed < UNNAMED_TRIES:
                     unnamed += 1
                     continue
-                brief, late = busy.holder.endswith(State.BRIEF), time.monotonic() >= deadline
+                brief = busy.state is LockState.BRIEF
+                late = time.monotonic() >= deadline
                 if brief and late and self.needs.urgent and DECLARATIONS in resources:
                     _tell(f"Cette commande n'attend plus {busy.holder}.")
                     resources = [one for one in resources if one != DECLARATIONS]
@@ -92,7 +94,7 @@ class _Command:
                 if not patient and (late or not brief):
                     raise
                 if busy.holder != announced:
-                    _tell(f"Cette commande attend la fin de {busy.holder}.")
+                    _tell(f"Cette commande attend la fin de {busy.holder or '?'}.")
                     announced = busy.holder
             time.sleep(RETRY_SECONDS)
 
@@ -107,10 +109,10 @@ class _Command:
             stack.callback(self.groups.remove, group)
             return stack.pop_all()
 
-    def _state(self, resources: Sequence[str]) -> State:
+    def _state(self, resources: Sequence[str]) -> LockState:
         if DECLARATIONS in resources and {NODES, REPOSITORY}.isdisjoint(resources):
-            return State.BRIEF
-        return State.INTERRUPTIBLE if self.needs.interruptible else State.BUSY
+            return LockState.BRIEF
+        return LockState.INTERRUPTIBLE if self.needs.interruptible else LockState.BUSY
 
     def _lock_machine(self, group: _Group, stack: ExitStack) -> Holder | None:
         path, own = self.home.machines, ""
@@ -138,7 +140,7 @@ class _Command:
             if one.startswith(DATABASE_PREFIX):
                 continue
             path = self.home.lock if one == DECLARATIONS else self.home.build / f"{one}.lock"
-            lock = files.locked(path, f"invoke {self.task}", note=group.state)
+            lock = files.locked(path, f"invoke {self.task}", state=group.state)
             group.in_folder.enter_context(lock)
 
     def _stop(self, who: str) -> None:
@@ -218,7 +220,7 @@ def idle(advice: str, *, only_with: str = "") -> Iterator[None]:
     for group in command.groups:
         group.in_folder.close()
         if group.holder:
-            group.holder.set_state(State.IDLE)
+            group.holder.set_state(LockState.IDLE)
     try:
         yield
     finally:

@@ -14,27 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 from pathlib import Path
 
 from citadelle.base import call_log
 from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base.lock_state import LockState
 from citadelle.base.progress import printable
 from citadelle.clients import ssh
 from citadelle.model.topology.inventory import Machine
-
-
-class State(StrEnum):
-    """What a holder lets other commands expect; the value ends the record that they read."""
-
-    BUSY = ""
-    # It is worth waiting for.
-    BRIEF = ", pour un instant"
-    # An urgent command takes its locks, even if its workstation no longer answers.
-    IDLE = ", en attente"
-    # An urgent command asks it to stop, and waits for its cleanup.
-    INTERRUPTIBLE = ", interruptible"
-
 
 # `machines.prepare` creates the first folder, for the accounts that may use Docker.
 PLACE = 'place=/opt/citadelle/conduite; [ -d "$place" ] || place=/tmp'
@@ -56,7 +43,7 @@ class Request:
     task: str
     names: Sequence[str]
     free: Sequence[str] = ()
-    state: State = State.BUSY
+    state: LockState = LockState.BUSY
     urgent: bool = False
 
     def script(self) -> str:
@@ -66,8 +53,7 @@ class Request:
         variables = {
             "who": f"« invoke {self.task} », {account}, depuis {now:%H:%M:%S}",
             "state": self.state,
-            "idle": State.IDLE,
-            "interruptible": State.INTERRUPTIBLE,
+            "note": self.state.note,
             "urgent": "yes" if self.urgent else "no",
             "handover": str(HANDOVER_SECONDS),
         }
@@ -99,11 +85,11 @@ class Holder:
                     self.answers.put((word, who))
         self.answers.put(("ended", ""))
 
-    def set_state(self, state: State) -> bool:
+    def set_state(self, state: LockState) -> bool:
         """Change the state, and tell whether the locks are still held."""
         assert self._process.stdin is not None  # noqa: S101  # a pipe
         with suppress(BrokenPipeError):
-            self._process.stdin.write(f"state{state}\n".encode())
+            self._process.stdin.write(f"state {state} {state.note}\n".encode())
         answer = self.answers.get()
         if answer[0] != "held":
             self.answers.put(answer)  # a later call gets the same answer
@@ -138,7 +124,8 @@ def acquire(
             tell(f"Cette commande passe avant {who}.")
             word, who = holder.answers.get()
         if word == "busy":
-            raise BusyError("Un autre exploitant travaille ici", who)
+            state, _, who = who.partition(" ")
+            raise BusyError("Un autre exploitant travaille ici", who, LockState.read(state))
         if word != "held":
             raise CitadelleError(
                 "La machine qui sait si un autre exploitant travaille ici s'est tue : relancez."

@@ -20,9 +20,11 @@ from citadelle.databases.comparison import listed
 from citadelle.databases.comparison.dumps import Contents
 from citadelle.databases.comparison.loaded import Verdict
 from citadelle.databases.dump import dump_text, left_out, loading
+from citadelle.databases.dump.chunks import Report, with_progress
 from citadelle.databases.dump.dump_survey import Reading, Survey
 from citadelle.databases.dump.dump_text import Items, Rows
-from citadelle.databases.dump.load_job import FileOptions, LoadJob, Outcome, Report, with_progress
+from citadelle.databases.dump.load_job import FileOptions, LoadJob
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement
 from citadelle.model.catalog import Database

@@ -29,9 +29,11 @@ from citadelle.databases.dump import (
     loading,
     reader,
 )
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError, Outcome, Report
+from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.databases.dump.loading import Space
 from citadelle.databases.dump.reader import DumpFile, Kind
 from citadelle.model import catalog_edit

@@ -33,7 +33,8 @@ from citadelle.databases import accounts, comparison, declared, drift
 from citadelle.databases.dump import dumpall, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall import Plan
-from citadelle.databases.dump.load_job import LoadJob, ObstaclesError, Outcome
+from citadelle.databases.dump.load_job import LoadJob, ObstaclesError
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster

@@ -17,9 +17,9 @@ from zoneinfo import ZoneInfo
 from citadelle.base.errors import CitadelleError
 from citadelle.databases import comparison, role_settings
 from citadelle.databases.dump import carry_over, loading, recognise
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import COMPLETE, START, TRUNCATED, Comment, Item, Items
-from citadelle.databases.dump.load_job import Report
 from citadelle.databases.dump.statement import Statement, options, restored, value
 from citadelle.model.catalog import Profile
 from citadelle.model.catalog.secret_settings import masked, may_hold_key, protected

@@ -7,7 +7,7 @@ database that is then dropped.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
@@ -15,65 +15,29 @@ from pathlib import Path
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
-from citadelle.base.numbers import count, quantity
+from citadelle.base.numbers import quantity
 from citadelle.clients import locks
-from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import comparison, declared, extensions, role_settings
+from citadelle.databases import declared
 from citadelle.databases.comparison import loaded
 from citadelle.databases.comparison.loaded import Verdict
-from citadelle.databases.dump import (
-    left_out,
-    load_state,
-    loader,
-    obstacles,
-    recognise,
-)
+from citadelle.databases.dump import left_out, load_state, loader, obstacles, recognise
 from citadelle.databases.dump.carry_over import CarryOver, Replacement
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
-from citadelle.databases.dump.load_state import SKIP, KeptLoad, StoredOutcome, StoredRoles
+from citadelle.databases.dump.load_comparison import LoadComparison
+from citadelle.databases.dump.load_outcome import Outcome
+from citadelle.databases.dump.load_state import SKIP, KeptLoad, StoredRoles
 from citadelle.databases.dump.loader import Run
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
-from citadelle.databases.dump.source import Source
+from citadelle.databases.dump.superuser_steps import RESERVED, SuperuserSteps
 from citadelle.databases.state import DATABASE
-from citadelle.deploy import render
-from citadelle.model.catalog import DBA, Database, Extension
-from citadelle.model.catalog.secret_settings import may_hold_key, revealed
-from citadelle.model.parsing.quoting import identifier
+from citadelle.model.catalog import Database
 from citadelle.model.topology import Topology
 from citadelle.shared.dumps import LOADER
 
-Report = Callable[[str], None]
-Chunks = Generator[bytes, None, None]
-# Selects the superuser's objects, with the privileges that a dump may grant on them: those that
-# PUBLIC already has, and write access where PostGIS expects the application's rows.
-RESERVED = r"""
-SELECT json_agg(json_build_array(key, rights)) FROM (
-  SELECT ARRAY['FUNCTION', nspname, proname], CASE
-    WHEN bool_and(has_function_privilege('public', p.oid, 'EXECUTE')) THEN '{EXECUTE}'
-    ELSE '{}'::text[] END
-  FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace WHERE proowner = 10 GROUP BY 1
-  UNION ALL SELECT ARRAY[CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, nspname, relname],
-    CASE WHEN c.oid IN (SELECT unnest(extconfig) FROM pg_extension WHERE extname ~ '^postgis')
-      THEN CASE relkind WHEN 'S' THEN '{SELECT,USAGE,UPDATE}'::text[]
-        ELSE '{SELECT,INSERT,UPDATE,DELETE}' END
-    WHEN has_table_privilege('public', c.oid, 'SELECT') THEN '{SELECT}' ELSE '{}' END
-  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-  WHERE relowner = 10 AND relkind IN ('r', 'p', 'v', 'm', 'S')
-  UNION ALL SELECT ARRAY['TYPE', nspname, typname], '{USAGE}'
-  FROM pg_type JOIN pg_namespace n ON n.oid = typnamespace WHERE typowner = 10 AND typrelid = 0
-  UNION ALL SELECT ARRAY['SCHEMA', nspname], '{USAGE}' FROM pg_namespace WHERE nspowner = 10
-  UNION ALL SELECT ARRAY['LANGUAGE', lanname], '{USAGE}' FROM pg_language WHERE lanpltrusted
-  UNION ALL SELECT ARRAY['FOREIGN SERVER', srvname], '{USAGE}' FROM pg_foreign_server
-  UNION ALL SELECT ARRAY['FOREIGN DATA WRAPPER', fdwname], '{}' FROM pg_foreign_data_wrapper
-) AS reserved (key, rights);
-"""
-CLOSED = r"""
-SELECT format('REVOKE CREATE ON SCHEMA %I FROM PUBLIC', nspname) FROM pg_namespace
-WHERE has_schema_privilege('public', oid, 'CREATE') \gexec
-"""
 RELATIONS = """
 SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE nspname !~ '^(pg_|information_schema$)' AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
@@ -86,69 +50,14 @@ AND pg_relation_size(oid) > 0;
 """
 # In handwritten SQL, these classes of SQLSTATE may only mean that the trial has no rows.
 ABOUT_ROWS = ("21", "22", "23", "P0")
-# A note lists at most this many objects, since the superuser may own the whole dump.
-MAX_NAMES = 20
-PUBLIC_CLOSED = 15
 NO_COPY = (
     "Une copie ne laisse jamais de lignes derrière elle. « invoke restore --aside » lit cette base "
     "telle qu'elle est sauvegardée."
 )
-OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
-
-
-@dataclass(frozen=True)
-class Outcome:
-    """The result of a load; ``notes`` say, in French, what was changed from the source."""
-
-    relations: int
-    rows: int
-    notes: Sequence[str] = ()
-    # None when there is no source to compare with.
-    differences: Sequence[str] | None = None
-    # Says what was skipped on request, and names the file that holds it.
-    skipped: str = ""
-    compared: str = ""
-    unchecked: Sequence[str] = ()
-
-    @property
-    def verdict(self) -> str:
-        """The result of the comparison, if there was one."""
-        if self.differences is None:
-            return ""
-        return comparison.verdict(self.differences, self.compared, self.unchecked)
-
-    def stored(self) -> StoredOutcome:
-        """Return the record from which an interrupted command gets this outcome back."""
-        return StoredOutcome(
-            relations=self.relations,
-            rows=self.rows,
-            notes=self.notes,
-            differences=self.differences,
-            skipped=self.skipped,
-            compared=self.compared,
-            unchecked=self.unchecked,
-        )
-
-    def shown(self, name: str) -> str:
-        """Return the summary that a command prints at the end."""
-        rows = f" ; lignes copiées : {count(self.rows)}" if self.rows else ""  # COPY rows only
-        summary = (
-            f"« {name} » est prête. Tables, vues et séquences : {count(self.relations)}{rows}."
-        )
-        return "\n".join(filter(None, (summary, self.verdict, self.skipped)))
 
 
 class ObstaclesError(CitadelleError):
     """A refusal that lists the statements that failed."""
-
-
-def with_progress(sql: Iterable[bytes], report: Report) -> Chunks:
-    """Yield chunks whose total size is unknown, and report how much has been read."""
-    done = 0
-    for chunk in sql:
-        done += len(chunk)
-        report(f"{count(done / MEBI)} Mio de SQL")
-        yield chunk
 
 
 @dataclass(frozen=True)
@@ -275,6 +184,38 @@ class LoadJob:
         kind = Replacement if self.replacing else CarryOver
         return kind(*place, self.same_roles, self.trusted, self.strangers, self.family)
 
+    @property
+    def _superuser(self) -> SuperuserSteps:
+        return SuperuserSteps(
+            self.topology,
+            self.leader,
+            self.target,
+            self.survey,
+            same_roles=self.same_roles,
+            trusted=self.trusted,
+            inherited=self.inherited,
+            sql=self.sql,
+            notes=self.notes,
+        )
+
+    @property
+    def _comparison(self) -> LoadComparison:
+        return LoadComparison(
+            self.topology,
+            self.leader,
+            self.target,
+            self.survey,
+            source=self.streamed or self.survey,
+            same_roles=self.same_roles,
+            trusted=self.trusted,
+            replacing=self.replacing,
+            strangers=self.strangers,
+            former_role=self._carry.former_role,
+            monetary=self.settings.get("lc_monetary", ""),
+            more=self.more,
+            notes=self.notes,
+        )
+
     def sql(self, sql: str, database: str = LOADER) -> str:
         """Run Citadelle's own SQL as the superuser; it never reads a table of the dump."""
         return run_sql(
@@ -341,13 +282,13 @@ class LoadJob:
             played: list[Step] = []
             rewriter, failures = self._play(progress, report, played)
             skipped = self._write_left_out(progress, failures, report, played)
-            self._finish(rewriter)
+            self._superuser.finish(rewriter)
             self.granted = self.survey.privileged - rewriter.roles.ignored - rewriter.roles.merged
             self.sql(
                 self.entry() + self._carry.settings_sql(rewriter.roles, self.notes), "postgres"
             )
             report("comparaison")
-            found = self._compare(rewriter, failures)
+            found = self._comparison.run(rewriter, failures)
             notes = [*self.notes, *rewriter.notes, *self._minor(failures)]
             outcome = Outcome(int(self.sql(RELATIONS)), progress.rows, notes, None, skipped)
             if self.survey.complete:
@@ -392,7 +333,7 @@ class LoadJob:
         roles = self._carry.roles(self.notes)
         loader.create_roles(self.topology, self.leader, roles)
         self.sql(creation, "postgres")
-        return _Progress(roles, self._prepare(roles), self.notes)
+        return _Progress(roles, self._superuser.prepare(roles), self.notes)
 
     def _take_back(self) -> _Progress:
         progress = _Progress.parse(load_state.kept(self.topology, self.leader, self.target.name))
@@ -494,7 +435,11 @@ class LoadJob:
             raise ObstaclesError("\n".join((listed, *([NO_COPY] if self.trusted else way_on))))
 
     def _write_left_out(
-        self, progress: _Progress, failures: Sequence[Failure], report: Report, played: list[Step]
+        self,
+        progress: _Progress,
+        failures: Sequence[Failure],
+        report: Report,
+        played: list[Step],
     ) -> str:
         """Write the statements that were skipped, and return the text that says so."""
         if not (blocking := obstacles.blocking(failures)):
@@ -517,122 +462,3 @@ class LoadJob:
         filed = bool(obstacles.blocking(failures))  # those of the dump are then in the file
         minor = (one for one in failures if not (one.nothing_to_drop or (filed and one.number)))
         yield from (f"Non repris : {one.shown(lines=self._lines)}" for one in minor)
-
-    def _compare(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Verdict:
-        """Compare the result with a dump; of a script, only the settings can be compared."""
-        source, roles = self.streamed or self.survey, rewriter.roles
-        monetary = self.settings.get("lc_monetary", "")
-        database = replace(Source.node(self.topology, self.leader, LOADER), monetary=monetary)
-        # The declared settings are applied later, once the database has its final name.
-        pairs = () if self.same_roles else self.target.settings
-        later = role_settings.parse([f"{name}={revealed(text)}" for name, text in pairs])
-        result = loaded.read_back(database, source.contents, rewriter.encoding, later)
-        result.inventory.secret = {name for name, text in pairs if may_hold_key(name, text)}
-        application = self._carry.former_role, roles.owner
-        if source.complete:
-            ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
-            ours += (*roles.ignored, *roles.merged) if self.replacing else ()
-            found = loaded.compare(source, result, application, ours, rewriter.translated)
-        else:
-            changed = comparison.setting_differences(
-                source.inventory, result.inventory, application
-            )
-            found = Verdict([*changed])
-        more = self.more()
-        found.differences += (*more.differences, *self._changes(rewriter, failures))
-        found.unchecked += more.unchecked
-        shown = result.inventory.settings_of(roles.owner).get("lc_monetary")
-        if source.money and not (self.trusted or shown or monetary in ("", "C")):
-            self.notes.append(
-                f"Les montants (money) ont été lus en {monetary}. Pour qu'ils s'affichent ainsi, "
-                "donnez cette valeur au réglage lc_monetary de la base, dans databases.yml."
-            )
-        return found
-
-    def _changes(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Iterator[str]:
-        """Yield the differences that the load itself has made."""
-        for failure in failures:
-            if failure.unvalidated:
-                yield f"NOT VALID ici : {failure.label}."
-        if self.trusted:
-            return
-        yield from comparison.collation_differences(self.survey.collations, rewriter.encoding)
-        if tables := dict.fromkeys(failure.label for failure in failures if failure.rows):
-            yield f"Lignes absentes : {' ; '.join(tables)}."
-        for text, role in self.survey.decided.items():
-            if not role or role not in (self._carry.former_role, self.target.owner):
-                yield f"Non repris : {text}"
-        versions = self.survey.contents.versions
-        if versions and 0 < versions[0] < PUBLIC_CLOSED:
-            yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
-
-    def _extensions(self) -> dict[str, str]:
-        """Return the extensions that the superuser creates; PostgreSQL refuses the others later."""
-        if self.trusted or not (self.survey.extensions or self.inherited):
-            return self.survey.extensions
-        known = {*extensions.available(self.topology, self.leader)} - extensions.BARRED.keys()
-        if self.survey.script:  # it creates the others itself, wherever its search path says
-            known &= {*self.sql(extensions.UNTRUSTED).split()}
-        own = {name: schema for name, schema in self.survey.extensions.items() if name in known}
-        # The dump's order and schemas come first.
-        return {**own, **self.inherited, **own}
-
-    def _prepare(self, roles: Roles) -> list[tuple[str, str]]:
-        """Create the extensions and foreign servers before any SQL of the dump has run."""
-        owner = identifier(roles.owner)
-        wanted = self._extensions()
-        schemas = {"public", *wanted.values()} - {"", "pg_catalog"}
-        self.sql(
-            "".join(
-                f"CREATE SCHEMA IF NOT EXISTS {name}; ALTER SCHEMA {name} OWNER TO {owner};\n"
-                for name in map(identifier, schemas - {"information_schema"})
-            )
-            + f"GRANT CONNECT, CREATE, TEMPORARY ON DATABASE {LOADER} TO {owner};"
-            + declared.COLLATIONS
-        )
-        asked = [Extension(name, schema) for name, schema in wanted.items()]
-        made = extensions.create(self.topology, self.leader, LOADER, roles.owner, asked)
-        moved = [name for name, schema in wanted.items() if schema not in ("", made[name])]
-        if moved and not self.survey.script:  # rewrite.py checks where a script wanted each
-            raise CitadelleError(f"Pas dans le schéma où le dump l'attend : {', '.join(moved)}.")
-        if "timescaledb" in wanted:
-            self.sql(f"SELECT {identifier(made['timescaledb'])}.timescaledb_pre_restore();")
-        servers = tuple(
-            server for server in self.target.servers if server.name in self.survey.servers
-        )
-        if servers:
-            database = replace(self.target, slots=(), servers=servers)
-            relay = self.topology.address("import", "pg")
-            self.sql(render.template("postgresql/acces.sql.j2", d=database, relay=relay))
-            names = ", ".join(identifier(server.name) for server in servers)
-            others = ", ".join(map(identifier, (roles.owner, *roles.kept)))
-            self.sql(f"GRANT USAGE ON FOREIGN SERVER {names} TO {others};")
-        present = {("SCHEMA", name) for name in schemas} | {("EXTENSION", name) for name in made}
-        return sorted(present | {("FOREIGN SERVER", server.name) for server in servers})
-
-    def _apply_deferred(self, statements: Sequence[str]) -> None:
-        """Run as the superuser; an extension may no longer have the function that a dump names."""
-        sql = "".join(f"{statement}\n\\echo :ERROR\n" for statement in statements)
-        errors = self.sql(f"\\set ON_ERROR_STOP off\n{sql}").split()
-        for statement, error in zip(statements, errors, strict=True):
-            if error == "true":
-                self.notes.append(f"Non repris, car PostgreSQL le refuse ici : {statement}")
-
-    def _finish(self, rewriter: Rewriter) -> None:
-        roles = rewriter.roles
-        if rewriter.extension_rows:
-            self.sql("".join(rewriter.extension_rows))
-        if ("EXTENSION", "timescaledb") in rewriter.present:
-            self.sql(f"ALTER DATABASE {LOADER} RESET timescaledb.restoring;")
-        if rewriter.later:
-            self._apply_deferred(rewriter.later)
-        if given := rewriter.given:
-            shown = given if self.same_roles else given[:MAX_NAMES]
-            more = f"… ({len(given)} en tout)" if shown != given else "."
-            self.notes.append(
-                f"Ce qui était à un rôle du cluster est à {roles.owner} : {', '.join(shown)}{more}"
-            )
-        if self.trusted:
-            return
-        if opened := self.sql(OPEN + CLOSED).splitlines():
-            self.notes.append(f"PUBLIC ne crée plus rien dans le schéma {', '.join(opened)}.")

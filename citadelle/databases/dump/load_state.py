@@ -43,7 +43,7 @@ DELETE FROM citadelle.loaded WHERE base NOT IN (SELECT oid FROM pg_database WHER
 
 
 class StoredOutcome(TypedDict):
-    """The record of a completed load, which has the fields of `load_job.Outcome`."""
+    """The record of a completed load, which has the fields of `load_outcome.Outcome`."""
 
     relations: int
     rows: int

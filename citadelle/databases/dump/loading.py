@@ -16,9 +16,11 @@ from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
 from citadelle.databases.dump import recognise
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
-from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
+from citadelle.databases.dump.load_job import LoadJob
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement
 from citadelle.deploy import render

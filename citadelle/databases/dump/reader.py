@@ -29,8 +29,8 @@ from citadelle.clients import streams
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Tmpfs, Volume
 from citadelle.databases.dump import dump_text, dumpall, encrypted, loader
+from citadelle.databases.dump.chunks import Chunks, Report, with_progress
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.load_job import Chunks, Report, with_progress
 from citadelle.model.env.identity import Identity
 from citadelle.model.parsing import text_files
 from citadelle.model.topology import Topology

@@ -295,7 +295,7 @@ class Privilege:
 
     @property
     def key(self) -> tuple[str, ...]:
-        """The object, as load_job.RESERVED names it."""
+        """The object, as superuser_steps.RESERVED names it."""
         kind = self.kind if self.arguments is None else "FUNCTION"
         return (kind, *self.name)
 

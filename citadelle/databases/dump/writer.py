@@ -11,7 +11,7 @@ from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
-from citadelle.databases.dump import carry_over, dump_text, load_job, recognise
+from citadelle.databases.dump import carry_over, chunks, dump_text, recognise
 from citadelle.databases.dump.dump_text import END_OF_ROWS, Comment, Rows
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement, Use, options, value
@@ -46,7 +46,7 @@ class Dump:
     create: bool
     rows: int = 0
 
-    def write(self, path: Path, report: load_job.Report) -> None:
+    def write(self, path: Path, report: chunks.Report) -> None:
         """Write the file with mode 0600; it gets its final name once complete and synced."""
         partial, done = path.with_name(f"{path.name}.partial"), 0
         partial.unlink(missing_ok=True)

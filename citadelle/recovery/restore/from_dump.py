@@ -12,8 +12,10 @@ from dataclasses import replace
 from citadelle.base.errors import CitadelleError
 from citadelle.databases import declared, kept_databases, state
 from citadelle.databases.dump import loading, site_access
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
+from citadelle.databases.dump.load_job import LoadJob
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.databases.dump.reader import DumpFile
 from citadelle.databases.state import DATABASE
 from citadelle.model.catalog import FILE, Database

@@ -36,7 +36,7 @@ from citadelle.lab.verify import own_cluster, report, selection, watchdog
 from citadelle.lab.verify.report import Failures
 from citadelle.lab.verify.results import CLUSTER, MODULES_VARIABLE, Result, Results
 from citadelle.lab.verify.selection import Run, Selection
-from citadelle.lab.verify.stages import SEQUENTIAL, STATIC, WITHOUT_TESTS, Sources
+from citadelle.lab.verify.stages import ORDERED, SEQUENTIAL, STATIC, WITHOUT_TESTS, Sources
 from citadelle.model.cluster import Cluster
 
 SANDBOX = "cluster à part"
@@ -176,7 +176,8 @@ class Verification:
         passed = _passed_modules(run, keys) if self._resumes(run) else {}
         left = {module: keys[module] for module in keys if module not in passed}
         if keys:
-            first = [module for module in left if self.wanted.resume and results.failed(module)]
+            reorders = self.wanted.resume and run.stage not in ORDERED
+            first = [module for module in left if reorders and results.failed(module)]
             plan = {"folder": str(results.folder), "keys": left, "first": first}
             environment = environment | {MODULES_VARIABLE: json.dumps(plan)}
         results.forget_passes(left or [run.stage])

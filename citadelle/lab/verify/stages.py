@@ -35,7 +35,9 @@ APART = (
 )
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 # These always run all their modules: each module continues from the state that the last one left.
-SEQUENTIAL = ("machines", "airgap", "engine")
+SEQUENTIAL = ("airgap", "engine")
+# These may skip modules, but not reorder them: the first ones need servers without a cluster.
+ORDERED = ("machines",)
 
 # The folder of tests/ of the stages that are not named after theirs.
 FOLDERS = {
@@ -44,11 +46,19 @@ FOLDERS = {
     "airgap_rpms": "airgap",
     "airgap": "offline",
 }
-# The stages that a stage runs again on a machine of its own.
+# The stages that a test module runs again, on a cluster of its own.
 NESTED = {
-    "machines": (*HARMLESS, "chaos"),
-    "airgap": (*HARMLESS, "chaos"),
-    "engine": ("etcd", "patroni", "haproxy"),
+    "tests/lifecycle/test_environment.py": ("etcd",),
+    "tests/lifecycle/test_harmless.py": HARMLESS,
+    "tests/machines/test_cluster_verify.py": (
+        "etcd",
+        "patroni",
+        "haproxy",
+        "pgbouncer",
+        "security",
+    ),
+    "tests/offline/test_cluster.py": (*HARMLESS, "chaos"),
+    "tests/engine/test_podman.py": ("etcd", "patroni", "haproxy"),
 }
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
@@ -103,13 +113,11 @@ class Sources:
         """Return the digest of the files on which the result of a stage depends."""
         if stage in STATIC:  # the linters and the unit tests read the manual and the other tests
             return self._key(self.digests)
-        run = (stage, *NESTED.get(stage, ()))
-        tests = (self.test_inputs(one, *self.modules(one)) for one in run)
-        return self._key(self.product.union(*tests))
+        return self._tests_key(stage, *self.modules(stage))
 
     def module_key(self, stage: str, module: str) -> str:
         """Return the same for one test module: the other modules of its stage do not count."""
-        return self._key(self.product | self.test_inputs(stage, module))
+        return self._tests_key(stage, module)
 
     def test_inputs(self, stage: str, *modules: str) -> set[str]:
         """Return some test modules with the fixtures, helpers, data and pages that they use."""
@@ -120,6 +128,14 @@ class Sources:
             found |= new
             unread += new
         return found | {page for page, users in PAGES.items() if stage in users}
+
+    def _tests_key(self, stage: str, *modules: str) -> str:
+        """Return the digest of the product, of some modules and of the stages that they run."""
+        names = self.product | self.test_inputs(stage, *modules)
+        for module in modules:
+            for nested in NESTED.get(module, ()):
+                names |= self.test_inputs(nested, *self.modules(nested))
+        return self._key(names)
 
     def _folder(self, stage: str) -> list[str]:
         folder = f"tests/{FOLDERS.get(stage, stage)}/"

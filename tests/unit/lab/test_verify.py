@@ -501,6 +501,30 @@ def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, 
     assert json.loads((reports / "verify.json").read_text())[1]["passed"] == len(nox.modules)
 
 
+def test_machines_resume_in_their_order_without_the_passed_modules(monkeypatch, reports, sources):
+    """test_check.py needs servers on which no cluster has started."""
+    edited, failed = (sources.module("machines", name) for name in ("check", "cluster_moves"))
+    nox = Nox({"machines": 1}, machines=junit(tests=6, failures=1))
+    nox.failing = {failed}
+    play(monkeypatch, nox, "machines")
+    sources.digests[edited] = "edited"
+
+    assert play(monkeypatch, again := Nox(machines=junit(tests=2)), "machines", "--resume") == 0
+    assert (again.modules, again.first) == ([edited, failed], [])
+
+
+def test_module_that_runs_other_stages_depends_on_their_tests(tree, sources):
+    sources.digests["tests/etcd/test_login.py"] = "edited"
+    discarded = {
+        module
+        for stage in stages.APART
+        for module in tree.modules(stage)
+        if sources.module_key(stage, module) != tree.module_key(stage, module)
+    }
+
+    assert discarded == stages.NESTED.keys()
+
+
 @pytest.mark.usefixtures("fake_sandbox")
 def test_stage_that_fails_outside_its_modules_runs_again(monkeypatch, reports):
     """Their passes must not add up to a pass of the stage."""
@@ -552,9 +576,9 @@ def test_plugin_orders_and_records_modules(tmp_path):
         ("docs/tutoriel.md", {"lifecycle"}),
         ("tests/compat/test_format1.py", {"compat"}),
         ("tests/site/_dns_servers.py", {"site"}),
-        ("tests/etcd/test_login.py", {"etcd", "machines", "airgap", "engine"}),
+        ("tests/etcd/test_login.py", {"etcd", "lifecycle", "machines", "airgap", "engine"}),
         ("tests/databases/_transfers.sql", {"databases"}),
-        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "machines", "airgap"}),
+        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "airgap"}),
         ("tests/conftest.py", {*stages.STAGES}),
         ("docker/Dockerfile", {*stages.STAGES}),
         (".env.example", {*stages.STAGES}),
@@ -620,7 +644,7 @@ QUICK = [*selection.SHORT]
             ["chaos (history)", "backup", "lifecycle (backup_key)"],
         ),
         (["tests/resilience/test_roll.py"], ["chaos (roll)"]),
-        (["tests/machines/test_flows.py"], ["machines"]),
+        (["tests/machines/test_flows.py"], ["machines (flows)"]),
         (
             ["docs/tutoriel.md"],
             [

@@ -87,10 +87,10 @@ class Jobs:
                         continue
         return found
 
-    def change_setting(self):
+    def change_setting(self, *options):
         self.work_mem += 1
         operator.change_env(self.home, PG_SETTINGS=f"work_mem={self.work_mem}MB")
-        self._assert_names_absent(self.run("up"))
+        self._assert_names_absent(self.run("up", *options))
         assert self.values("SHOW work_mem") == {f"{self.work_mem}MB"}
 
     def _assert_names_absent(self, said):

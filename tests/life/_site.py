@@ -128,7 +128,7 @@ class Site:
         if finish := re.search(r"Interrompue désormais.*", said):
             return said + self.follow(finish[0])
         if "« invoke up »" in said.rpartition("Interrompu ;")[2][:20]:
-            said += self.run("up")
+            said += self.run("up", "--yes")
         code, again = self.call(*task, stdin=stdin)
         if code == 2 and ADVICE.search(again):
             print(again)

@@ -135,7 +135,7 @@ def toggle_lock(site, model, name):
     model.locked ^= {name}
     with site.editing("databases.yml") as contents:
         contents["roles"] = {one: {"login": "non"} for one in sorted(model.locked)}
-    site.run_interruptibly("up")
+    site.run_interruptibly("up", "--yes")
 
 
 @step(SLOW, lambda m: m.present)
@@ -172,7 +172,7 @@ def slot_comes_and_goes(site, model, name):
     site.run("db.slot", "entrepot", "--drop")
     with site.editing("databases.yml") as contents:
         del contents["databases"][name]["slots"]
-    site.run("up")
+    site.run("up", "--yes")
 
 
 @step(SLOW, unlocked)

@@ -67,7 +67,7 @@ def test_frozen_nodes_are_left_out(jobs):
     jobs.declare_roles(moved={"networks": [ELSEWHERE]}, locked={"login": "non"})
     jobs.declare_roles(newcomer={"networks": [ELSEWHERE], "databases": {"open": "read-only"}})
 
-    jobs.change_setting()
+    jobs.change_setting("--yes")
     jobs.take_password("newcomer", jobs.run("db.password", "newcomer"))
     jobs.take_password("moved_lecture", jobs.run("db.password", "moved", "--reader"))
 
@@ -99,7 +99,10 @@ def test_remote_replica_can_be_made_the_second_copy(jobs):
 
 
 def test_primary_returns_to_its_site_after_a_restart(jobs):
-    jobs.run("roll", "--node", "pg1")
+    """Commits wait while it restarts, since pg3 then has no replica."""
+    assert "--yes accepte cette coupure" in jobs.run("roll", "--node", "pg1", code=2)
+
+    jobs.run("roll", "--node", "pg1", "--yes")
 
     assert jobs.status()["leader"] == "pg1"
 

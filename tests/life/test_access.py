@@ -71,7 +71,7 @@ DROPPED_ROLES = ("ancien", "vieux", "l'intrus")
 def declare(site, wanted):
     with site.editing("databases.yml") as contents:
         contents.update(wanted)
-    return site.run("up")
+    return site.run("up", "--yes")
 
 
 def password(site, *arguments):

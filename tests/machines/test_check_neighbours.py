@@ -44,7 +44,9 @@ def describe(purpose, pg2_priority):
     home = sandbox.home(purpose)
     for file in (home.env_file, home.machines, home.databases, home.compose_env, home.applied):
         file.unlink(missing_ok=True)
-    env.create(home, {"CLUSTER_NAME": sandbox.overrides(purpose)["CLUSTER_NAME"]})
+    name = sandbox.overrides(purpose)["CLUSTER_NAME"]
+    # In strict mode, a cluster of two PostgreSQL nodes can spare neither server.
+    env.create(home, {"CLUSTER_NAME": name, "SYNCHRONOUS_STRICT": "non"})
     home.machines.write_text(MACHINES.replace("PRIORITY", str(pg2_priority)))
     cluster = Cluster.load(home)
     pki.ensure(cluster)

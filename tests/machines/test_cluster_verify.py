@@ -33,7 +33,7 @@ def site(cluster, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         alice.acts(patch)
         operator.change_env(cluster.home, POOLING="strict")
-        invoke(cluster, "secrets.encrypt", "--recipient", alice.recipient.line, "up")
+        invoke(cluster, "secrets.encrypt", "--recipient", alice.recipient.line, "up", "--yes")
         yield Cluster.load(cluster.home)
         operator.change_env(cluster.home, POOLING="souple")
         invoke(cluster, "secrets.decrypt", "up")

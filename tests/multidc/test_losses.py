@@ -41,7 +41,7 @@ def without_primary(without_standby: Sites) -> Sites:
 
 
 def test_remote_is_not_made_synchronous(without_standby: Sites) -> None:
-    """A commit must not depend on the link between sites, which is slower and less reliable."""
+    """It gives each commit a second copy, but does not become a candidate for promotion."""
     without_standby.write()
     assert without_standby.synchronous() == set()
     assert without_standby.members()[without_standby.remote].role == "replica"

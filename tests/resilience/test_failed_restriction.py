@@ -30,7 +30,7 @@ def test_node_that_missed_the_new_rules_refuses_the_account(arena, monkeypatch):
             executor.run(OperationContext(jobs.cluster))
     engine.containers.stop(roles.container(failed), grace=60)
     try:
-        said = jobs.run("up", "--without", failed)
+        said = jobs.run("up", "--without", failed, "--yes")
         engine.containers.start(roles.container(failed))
         jobs.wait_members()
 

@@ -72,7 +72,7 @@ def started(topology: Topology) -> dict[str, str]:
 def apply(copy: Cluster, **variables: str) -> None:
     """Change .env as an operator does, and bring the cluster to it."""
     change_env(copy.home, **variables)
-    done = invoke(copy.home, "up")
+    done = invoke(copy.home, "up", "--yes")
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -1,4 +1,4 @@
-"""Test one restore across changes of access that the model of a site's life leaves out."""
+"""Test restores across changes of access that the model of a site's life leaves out."""
 
 import re
 import threading
@@ -66,6 +66,21 @@ CREATE EXTENSION cube SCHEMA public;
 UPDATE pg_proc SET probin = '$libdir/absente' WHERE probin = '$libdir/cube';
 """
 DROPPED_ROLES = ("ancien", "vieux", "l'intrus")
+# These three changes are made by hand, before two restores in a row.
+FIRST = "CREATE ROLE equipe; CREATE ROLE revenu; CREATE ROLE parti LOGIN PASSWORD 'parti';"
+BETWEEN = """
+CREATE ROLE arrive LOGIN PASSWORD 'premier' IN ROLE equipe;
+ALTER ROLE revenu LOGIN CREATEDB PASSWORD 'revenu';
+GRANT equipe, pg_monitor, pg_read_all_data TO revenu;
+CREATE DATABASE essais;
+"""
+LAST = "ALTER ROLE arrive PASSWORD 'second'; REVOKE pg_read_all_data FROM revenu;"
+ACCESS = """
+SELECT rolname, rolcanlogin, rolcreatedb, md5(rolpassword),
+  ARRAY(SELECT roleid::regrole::text FROM pg_auth_members WHERE member = a.oid ORDER BY 1)
+FROM pg_authid a WHERE rolname IN ('revenu', 'arrive', 'equipe') ORDER BY 1;
+SELECT datconnlimit FROM pg_database WHERE datname = 'essais';
+"""
 
 
 def declare(site, wanted):
@@ -201,3 +216,24 @@ def test_declaring_the_databases_as_they_were_reopens_them_without_the_old_passw
     assert reader.connect("rw", "Vieille-Base", "vieux", restored.old["vieux"]) is None
     with reader.connect("rw", "Vieille-Base", "vieux", password(site, "vieux")) as link:
         assert link.execute("TABLE steps").fetchall() == [(1,)]
+
+
+def test_second_restore_gives_the_access_that_it_would_give_alone(restored):
+    """The first one goes back too far."""
+    site, moments = restored.site, []
+    site.run("restore.forget", "--yes")
+    for statements in (FIRST, BETWEEN, LAST):
+        site.reader().sql(statements)
+        moments.append(datetime.now(UTC).isoformat(" "))
+    expected = site.reader().sql(ACCESS)
+
+    first = site.run("restore", "--to", moments[0], "--confirm", site.name)
+    site.reader().sql("ALTER ROLE parti NOLOGIN;")
+    site.run("restore.forget", "--yes")
+    second = site.run("restore", "--to", moments[1], "--confirm", site.name)
+
+    assert site.reader().sql(ACCESS) == expected
+    assert "parti" not in site.reader().sql("SELECT rolname FROM pg_roles WHERE rolcanlogin;")
+    assert "« revenu » : n'a plus CREATEDB, LOGIN, equipe, pg_monitor" in first
+    assert "« revenu » : ne retrouve pas pg_read_all_data" in second
+    assert site.json("plan")[1]["actions"] == []

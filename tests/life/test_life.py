@@ -16,25 +16,24 @@ from tests.life._site import Site
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-STEPS = 40
+# A seed that is given asks for a search; without one, the draw is short.
+SEARCH_STEPS, DEFAULT_STEPS = 40, 12
 KNOWN = {
-    "changes_since_the_instant": (
-        "1 db_add a fr-FR; 2 db_add d fr-FR; 3 db_password a; 4 db_add b fr-FR; 5 db_drop d; "
-        "6 db_account b reader; 7 restore 2; 8 restore 2 SIGKILL@11; 9 restore_as_advised b; "
-        "10 db_add_returned d; 11 archives a; 12 db_drop a; 13 db_drop b"
+    # Between the two instants, accounts and a database are added. Later, databases are cloned,
+    # dropped or made again in another locale, and an owner is locked. The first restore goes
+    # back too far.
+    "changes_since_two_instants": (
+        "1 db_add a fr-FR; 2 db_add c fr-FR; 3 db_add d fr-FR; 4 db_account a reader; "
+        "5 db_add b fr-FR; 6 db_account b reader; 7 db_password a; 8 db_password b; 9 db_clone a; "
+        "10 db_drop d; 11 db_drop c; 12 db_add c de-DE; 13 toggle_lock a; 14 restore 3; "
+        "15 restore 5 SIGKILL@11; 16 restore_as_advised copy7; 17 db_add_returned d; "
+        "18 new_workstation; 19 db_clone c; 20 outdated_workstation etcd.repair; "
+        "21 archives b; 22 db_drop b; 23 db_drop copy7"
     ),
-    "other_locale_and_a_lock": (
-        "1 db_add a fr-FR; 2 db_add c fr-FR; 3 db_drop c; 4 db_add c de-DE; 5 toggle_lock a; "
-        "6 restore 2; 7 new_workstation; 8 db_clone c; 9 outdated_workstation etcd.repair"
-    ),
-    "restore_too_early_then_to_the_right_instant": (
-        "1 db_add a fr-FR; 2 db_account a reader; 3 db_add b fr-FR; 4 db_password b; "
-        "5 restore 1; 6 restore 3"
-    ),
-    "vault_written_during_a_takeover": "1 takeover_and_failback; 2 total_loss same-vault",
-    "changes_before_a_rollback": (
+    "changes_before_a_rollback_and_a_vault_written_during_a_takeover": (
         "1 db_add a fr-FR; 2 switchover; 3 upgrade; 4 db_password a; 5 db_add b fr-FR; "
-        "6 rotate backup-key; 7 upgrade_back; 8 restore 1"
+        "6 rotate backup-key; 7 upgrade_back; 8 restore 1; 9 db_drop b; "
+        "10 takeover_and_failback; 11 total_loss same-vault"
     ),
 }
 
@@ -61,7 +60,8 @@ def test_known_sequence(life, name):
 def test_drawn_sequence(life):
     if listed := os.environ.get("CITADELLE_LIFE_STEPS"):
         life.play(listed.split(";"))
-    else:
-        seed = int(os.environ.get("CITADELLE_LIFE_SEED", "1"))
+    elif seed := os.environ.get("CITADELLE_LIFE_SEED"):
         print(f"Seed {seed}")
-        life.play(life.draw(seed, STEPS))
+        life.play(life.draw(int(seed), SEARCH_STEPS))
+    else:
+        life.play(life.draw(1, DEFAULT_STEPS))

@@ -10,6 +10,7 @@ from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.clients.ssh import tunnel
 from citadelle.deploy import images
 from citadelle.deploy.images import debian
+from citadelle.lab.verify.selection import QUICK
 from tests.engine import _bundles
 from tests.engine._bundles import DIST, STATE, TARGET, check_output, invoke
 from tests.machine import Machine
@@ -48,9 +49,9 @@ def test_up(server):
 
 
 def test_layers(server):
-    """The etcd, Patroni and HAProxy tests pass unchanged on Podman."""
+    """The quick tests of etcd, Patroni and HAProxy pass unchanged on Podman."""
     nox = ("env", f"{DISPOSABLE_VARIABLE}=1", f"{TARGET}/bootstrap", "nox")
-    check_output(server, *nox, "-s", "etcd", "patroni", "haproxy")
+    check_output(server, *nox, "-s", "etcd", "patroni", "haproxy", "--", "-m", QUICK["etcd"])
 
 
 def test_rolling_update(server):

@@ -14,7 +14,8 @@ from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, ROOT, SITE_VARIABLE
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.verify.stages import STATIC
+from citadelle.lab.verify.selection import SHORT
+from citadelle.lab.verify.stages import HARMLESS
 from citadelle.model.cluster import Cluster
 from tests import operator, team
 from tests.machines._cluster import BACK_SECONDS, invoke, problems
@@ -69,20 +70,12 @@ def files_with_a_clear_key(*folders):
 
 
 def test_layers_pass_and_write_no_key(lab, site, nox, tmp_path):
+    """The other harmless stages run the tests that the short `verify` gives them."""
     assert nox(*LAYERS).returncode == 0
+    for stage in HARMLESS:
+        if stage not in LAYERS:
+            assert nox(stage, "--", "-m", SHORT[stage]).returncode == 0
     assert files_with_a_clear_key(site.home.path, lab.temporary, tmp_path) == []
-
-
-def test_verify_passes_on_this_cluster(site, nox, tmp_path):
-    """The tests that may damage a cluster get a sandbox."""
-    done = nox("verify")
-    rows = json.loads((tmp_path / "reports/verify.json").read_text())
-    examined = {row["name"] for row in rows if site.name in row["cluster"] and row["passed"]}
-
-    assert done.returncode == 0
-    assert examined >= {*LAYERS}
-    assert {row["name"] for row in rows if not row["cluster"]} == {*STATIC}
-    assert [row["cluster"] for row in rows if row["name"] == "chaos"] == ["cluster à part"]
 
 
 def replica(site):
@@ -135,14 +128,27 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_fault_fails_every_layer_and_verify_with_its_cause(lab, site, nox, fault):
-    with FAULTS[fault](lab, site) as cause:
-        layers, verify = nox(*LAYERS), nox("verify")
+def faults(*played):
+    """Return every fault; the layers and `verify` share one check, so the others are variants."""
+    return [pytest.param(one, marks=() if one in played else pytest.mark.variant) for one in FAULTS]
 
-    assert 0 not in (layers.returncode, verify.returncode)
+
+@pytest.mark.parametrize("fault", faults("replica stopped"))
+def test_fault_fails_every_layer_with_its_cause(lab, site, nox, fault):
+    with FAULTS[fault](lab, site) as cause:
+        layers = nox(*LAYERS)
+
+    assert layers.returncode != 0
     assert [name for name in LAYERS if f"Session {name} failed" not in layers.stdout] == []
     assert cause in layers.stdout
+
+
+@pytest.mark.parametrize("fault", faults("etcd member frozen", "HAProxy stopped", "server off"))
+def test_fault_fails_verify_with_its_cause(lab, site, nox, fault):
+    with FAULTS[fault](lab, site) as cause:
+        verify = nox("verify")
+
+    assert verify.returncode != 0
     assert cause in verify.stdout.partition("✘ Étape cluster")[2]
     assert "Cluster à part" not in verify.stdout
 
@@ -165,11 +171,16 @@ def trust_line(lab, site, node):
         edit("1d")
 
 
-def test_trust_line_fails_the_layer_and_verify(lab, site, nox):
+def test_trust_line_fails_only_its_layer_in_verify(lab, site, nox, tmp_path):
+    """`verify` opens the secrets for each layer, and gives the harmful tests a sandbox."""
     with trust_line(lab, site, replica(site)):
         layer = nox("patroni", "--", "--exitfirst")
-        verify = nox("verify", "--", "patroni")
+        verify = nox("verify", "--", "etcd", "patroni")
+    rows = json.loads((tmp_path / "reports/verify.json").read_text())
+    examined = {row["name"] for row in rows if site.name in row["cluster"] and row["passed"]}
 
     for done in (layer, verify):
         assert done.returncode != 0
         assert "hostssl trust" in done.stdout
+    assert examined == {"etcd", "patroni"}
+    assert [row["name"] for row in rows if row["problem"]] == ["patroni"]

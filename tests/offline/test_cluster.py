@@ -10,6 +10,7 @@ import pytest
 
 from citadelle.base.waiting import wait_until
 from citadelle.deploy.images import STAGES, VERIFIED_FILE
+from citadelle.lab.verify.stages import LAYERS, STATIC
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
 
@@ -86,6 +87,11 @@ def test_second_command_of_the_readme_passes(machine: Machine, running: str) -> 
 
     assert done.returncode == 0, done.stdout[-20000:]
     assert "Image de base" not in done.stdout
+    rows = json.loads(machine.run("cat", f"{TARGET}/reports/verify.json").stdout)
+    examined = {row["name"] for row in rows if "« citadelle »" in row["cluster"] and row["passed"]}
+    assert examined >= {*LAYERS, "security"}
+    assert {row["name"] for row in rows if not row["cluster"]} == {*STATIC}
+    assert [row["cluster"] for row in rows if row["name"] == "chaos"] == ["cluster à part"]
 
 
 def test_other_extensions_are_refused_with_what_to_export(machine: Machine, running: str) -> None:

@@ -50,13 +50,7 @@ FOLDERS = {
 NESTED = {
     "tests/lifecycle/test_environment.py": ("etcd",),
     "tests/lifecycle/test_harmless.py": HARMLESS,
-    "tests/machines/test_cluster_verify.py": (
-        "etcd",
-        "patroni",
-        "haproxy",
-        "pgbouncer",
-        "security",
-    ),
+    "tests/machines/test_cluster_verify.py": HARMLESS,
     "tests/offline/test_cluster.py": (*HARMLESS, "chaos"),
     "tests/engine/test_podman.py": ("etcd", "patroni", "haproxy"),
 }

@@ -20,7 +20,9 @@ def jobs(cluster):
     ensure_primary(cluster, "pg1")
 
 
-@pytest.mark.parametrize("server", ["srv2", "srv3", "srv1"])
+@pytest.mark.parametrize(
+    "server", [pytest.param("srv2", marks=pytest.mark.variant), "srv3", "srv1"]
+)
 def test_ordinary_jobs_with_a_server_off(lab, jobs, server):
     """Without srv1, the cluster is also restored, since that is usually done on pg1."""
     name = f"sans_{server}"

@@ -30,8 +30,8 @@ def under_load(cluster):
     """A function that restarts the servers under the mixed workload and asserts no failure."""
     with mixed_databases.provisioned(Cluster.load(cluster.home)) as mixed:
 
-        def play(name, work):
-            proof = proofs.ended(lambda _: cluster.pg)
+        def play(name, work, nodes=cluster.pg):
+            proof = proofs.ended(lambda _: nodes)
             fault = operation(name, lambda _: work(), proof, deadline_seconds=REBUILD_SECONDS)
             outcome = run.once(
                 fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
@@ -139,8 +139,11 @@ def test_rolling_reboot(lab, cluster, under_load):
 
 
 def test_unannounced_reboots_shut_postgresql_down_cleanly(lab, cluster, under_load):
+    """One server has Podman and the other Docker; one of them has the primary when it reboots."""
+    nodes = {"srv1": "pg1", "srv2": "pg2"}
+
     def reboots():
-        for name, node in zip(SERVERS, cluster.pg, strict=True):
+        for name, node in nodes.items():
             host = lab.hosts[name]
             since = host.sh("date +%s").strip()
             host.reboot()
@@ -151,7 +154,7 @@ def test_unannounced_reboots_shut_postgresql_down_cleanly(lab, cluster, under_lo
             log = host.sh(f"{host.engine} logs --since {since} {cluster.name}-{node}")
             assert "cluster state: shut down" in log
 
-    under_load("reboot", reboots)
+    under_load("reboot", reboots, [*nodes.values()])
 
 
 def test_cluster_recovers_by_itself_from_a_power_cut_of_all_servers(lab, cluster, under_load):

@@ -104,7 +104,10 @@ def test_pooler_uses_the_load_balancer_of_its_machine(site, number):
     await_balancer(site, f"pgbouncer{number}", f"haproxy{number}", site.haproxy)
 
 
-@pytest.mark.parametrize(("fault", "repair"), [("pause", "unpause"), ("kill", "start")])
+@pytest.mark.parametrize(
+    ("fault", "repair"),
+    [("pause", "unpause"), pytest.param("kill", "start", marks=pytest.mark.variant)],
+)
 def test_pooler_falls_back_on_its_site_then_on_the_other(site, fault, repair):
     """Each load balancer that it turns to is frozen, or dead, in turn."""
     with ExitStack() as stack:

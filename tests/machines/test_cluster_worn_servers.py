@@ -18,7 +18,9 @@ from tests.machines._layout import Layout
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("holder", ["repository", "primary"])
+@pytest.mark.parametrize(
+    "holder", [pytest.param("repository", marks=pytest.mark.variant), "primary"]
+)
 def test_live_server_is_replaced_without_losing_a_write_or_a_backup(lab, cluster, holder):
     layout = Layout(lab, cluster.home)
     cluster = layout.cluster

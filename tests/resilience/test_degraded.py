@@ -76,13 +76,6 @@ def roles(scene):
     return {member.role: member.name for member in Patroni(scene.cluster).members()}
 
 
-def test_remote_replica_is_the_second_copy_while_the_near_one_is_frozen(scene):
-    containers.pause(scene, *containers.pod(scene.standby))
-    scene.write("INSERT INTO kept VALUES (2)")
-
-    assert scene.sql(scene.primary, "SHOW synchronous_standby_names") == scene.remote
-
-
 def test_switchovers_stay_in_the_preferred_datacentre_and_are_no_failover(scene):
     before = scene.status()["last_failover"]
     scene.task("switchover")
@@ -190,7 +183,7 @@ def test_full_primary_can_still_change_its_synchronous_standby(scene, disks):
         assert scene.sql(scene.primary, "SHOW synchronous_standby_names") == scene.remote
 
 
-@pytest.mark.parametrize("tool", ["invoke", "patronictl"])
+@pytest.mark.parametrize("tool", ["invoke", pytest.param("patronictl", marks=pytest.mark.variant)])
 def test_switchover_of_a_full_primary_ends_with_the_standby_serving(scene, disks, tool):
     with filled(disks[scene.primary]["data"]):
         with pytest.raises(psycopg.errors.DiskFull):

@@ -82,7 +82,8 @@ def test_closed_application_blocks_no_operation(scene):
     try:
         scene.task("switchover")
         assert scene.status()["leader"] == scene.standby
-        scene.task("roll")
+        for node in ("etcd1", scene.primary, "haproxy1", "pgbouncer1"):
+            scene.task("roll", "--node", node)
         assert "NOLOGIN" in scene.task("status", code=1)
     finally:
         scene.task("up", "--revert-drift")
@@ -98,6 +99,7 @@ def test_truncated_etcd_database(scene):
     scene.wait_problem(f"invoke node.rebuild {member}")
 
     assert "snap/db" in scene.task("status", code=1)
+    assert f"invoke node.rebuild {member}" in scene.task("doctor")
     scene.task("node.rebuild", member, "--yes")
 
 

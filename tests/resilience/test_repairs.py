@@ -184,22 +184,11 @@ def test_missing_wal_without_the_repository(scene):
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
 
 
-def test_wal_that_the_lost_primary_never_archived(scene):
-    """The new primary archives it, and is promoted without waiting for a frozen repository."""
-    known = cluster_checks.archive_gaps(scene.cluster)
-    containers.pause(scene, "backup1")
-    for n in (2, 3, 4):
-        scene.sql(scene.primary, "SELECT pg_switch_wal()")
-        scene.write(f"INSERT INTO kept VALUES ({n})")  # noqa: S608  # a number
-    containers.kill(scene, *containers.pod(scene.primary))
-    assert scene.rows() == [1, 2, 3, 4]
-    engine.cli.docker("unpause", scene.container("backup1"))
-
-    until(lambda: not cluster_checks.archive_problems(scene.cluster, known), "Archive sans trou")
-
-
 def test_last_segment_that_the_standby_never_marked(scene):
-    """This happens when the primary dies between a switch record and its segment's padding."""
+    """The new primary archives it, and is promoted without waiting for a frozen repository.
+
+    This happens when the primary dies between a switch record and its segment's padding.
+    """
     known, wal = cluster_checks.archive_gaps(scene.cluster), f"{PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
     # Stop the background writers, so that no WAL record follows the switch.

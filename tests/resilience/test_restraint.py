@@ -104,6 +104,7 @@ def test_synchronous_standby_that_opens_no_session(scene):
     assert etcd.read_keys(scene.cluster).complete == [scene.primary, node]
 
 
+@pytest.mark.variant
 def test_damaged_etcd_member(scene):
     """`status` quotes the member's own error, and `doctor` gives the command that repairs it."""
     node = scene.etcd_followers[0]

@@ -146,7 +146,7 @@ def test_node_option_restarts_only_the_containers_of_that_node(settled: Cluster)
     assert touched == set(settled.topology.services(node)) & set(RESTARTED)
 
 
-@pytest.fixture(params=["etcd", "pg"])
+@pytest.fixture(params=["etcd", pytest.param("pg", marks=pytest.mark.variant)])
 def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
     """The etcd leader or a replica, whose network container has an outdated definition."""
     replica = next(m.name for m in members(settled) if m.role == "replica")

@@ -187,22 +187,6 @@ class TestHealthy:
 
 
 @pytest.mark.slow
-def test_interrupted_after_each_step(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """Running the command again resumes it, and changes nothing once it has finished."""
-    lose(arena)
-    for word in ("arrêté", "Quorum", "promu", "Écriture"):
-        with pytest.raises(KilledError):
-            take_over(arena, Interrupted(word))
-
-    assert in_progress(arena) == {"takeover": f"invoke dr.promote --node {REMOTE}"}
-    assert take_over(arena).changed
-    assert in_progress(arena) == {"takeover": "invoke dr.failback"}
-    assert not take_over(arena).changed
-    assert Patroni(arena).leader() == REMOTE
-    assert watched.violations == []
-
-
-@pytest.mark.slow
 @pytest.mark.usefixtures("witness_refuses")
 def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDetector) -> None:
     """The writes made after the link is cut are lost, within the announced time window."""
@@ -251,6 +235,19 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrain
     assert watched.violations == []
 
 
+def take_over_despite_interruptions(arena: Cluster) -> None:
+    """Check that running the command again resumes it, and changes nothing once it has finished."""
+    for word in ("arrêté", "Quorum", "promu", "Écriture"):
+        with pytest.raises(KilledError):
+            take_over(arena, Interrupted(word))
+
+    assert in_progress(arena) == {"takeover": f"invoke dr.promote --node {REMOTE}"}
+    assert take_over(arena).changed
+    assert in_progress(arena) == {"takeover": "invoke dr.failback"}
+    assert not take_over(arena).changed
+    assert Patroni(arena).leader() == REMOTE
+
+
 def rows_of_the_kept_copy(arena: Cluster, node: str) -> str:
     """Open the copy with the commands of the manual, and return its rows."""
     page = (ROOT / "docs/pra.md").read_text(encoding="utf-8")
@@ -263,7 +260,9 @@ def rows_of_the_kept_copy(arena: Cluster, node: str) -> str:
 
 
 @pytest.mark.slow
-def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBrainDetector) -> None:
+def test_lost_site_returns_after_an_interrupted_promotion(
+    arena: Cluster, watched: SplitBrainDetector
+) -> None:
     """Its nodes stay in quarantine, and the failback keeps the commit that only they have."""
     primary = Patroni(arena).require_leader()
     with connect.connection(arena, "rw") as rw:
@@ -274,7 +273,7 @@ def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBra
         rw.execute("INSERT INTO last_commits VALUES (2)")
     lose(arena)
     emulation.off(arena)
-    take_over(arena)
+    take_over_despite_interruptions(arena)
     come_back(arena, *assessment.lost_site(arena.topology))
 
     def missing() -> str | None:

@@ -14,6 +14,9 @@ from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 
+# A restore drill writes for twice this delay. The cluster of `nox -s verify` has the same.
+SHORT_DRILLS = {"BACKUP_ARCHIVE_SECONDS": "20"}
+
 
 def _wait_steady(cluster):
     """Wait for three healthy Patroni loops, since etcd may hold a stale state after a fault."""
@@ -35,10 +38,11 @@ def raised(
 ) -> Iterator[Cluster]:
     """Start a cluster with these variables and this placement, and always remove it.
 
-    If neither is given and the cluster under test is disposable, as the one that `nox -s verify`
-    creates is, that cluster is used and left running.
+    If neither is given, apart from SHORT_DRILLS, and the cluster under test is disposable, as the
+    one that `nox -s verify` creates is, that cluster is used and left running.
     """
-    if not (places or variables) and os.environ.get(DISPOSABLE_VARIABLE):
+    is_ordinary = not places and variables in ({}, SHORT_DRILLS)
+    if is_ordinary and os.environ.get(DISPOSABLE_VARIABLE):
         shared = Cluster.load(home())
         _wait_steady(shared)
         yield shared

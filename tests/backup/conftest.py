@@ -9,13 +9,13 @@ import pytest
 from citadelle.databases.dump.source import Source
 from citadelle.model.cluster import Cluster
 from tests import standalone
-from tests.arena import raised
+from tests.arena import SHORT_DRILLS, raised
 
 
 @pytest.fixture(scope="session")
 def arena() -> Iterator[Cluster]:
     """Yield the dedicated cluster, which the whole session shares."""
-    with raised("backup") as arena:
+    with raised("backup", **SHORT_DRILLS) as arena:
         yield arena
 
 

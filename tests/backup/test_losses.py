@@ -21,7 +21,12 @@ from tests.backup import _local_repository
 from tests.backup._losses import BACKUPS, COPY, DAY, HOUR, SEGMENTS, History
 from tests.unit.factory import CLUSTER
 
-SEEDS = os.environ.get("CITADELLE_LOSS_SEEDS", "1 2").split()
+
+def variant(*values):
+    return pytest.param(*values, marks=pytest.mark.variant)
+
+
+SEEDS = os.environ.get("CITADELLE_LOSS_SEEDS", "").split() or ["1", variant("2")]
 ROUNDS = 5
 RECIPE = """
 FROM {}
@@ -71,7 +76,7 @@ LOSSES = {
 }
 
 
-@pytest.mark.parametrize("name", LOSSES)
+@pytest.mark.parametrize("name", [variant(one) if one == "all WAL" else one for one in LOSSES])
 def test_loss_is_reported_and_repaired_after_the_next_backup(history, name):
     damage, left, is_due = LOSSES[name]
     copied = {*history.copied(f"{SEGMENTS} {BACKUPS}/backup.manifest")}
@@ -180,7 +185,7 @@ def test_wrong_clock_of_the_repository_repeats_no_backup_and_hides_no_instant(hi
 
 
 @pytest.mark.parametrize(
-    ("ahead", "kind"), [(2 * HOUR, "full"), (400 * DAY, "diff"), (-2 * HOUR, "full")]
+    ("ahead", "kind"), [variant(2 * HOUR, "full"), (400 * DAY, "diff"), (-2 * HOUR, "full")]
 )
 def test_backup_under_a_wrong_clock_of_the_primary_prevents_no_other(history, ahead, kind):
     history.set_clocks(primary=ahead)
@@ -244,7 +249,7 @@ def test_full_backup_that_lost_its_manifest_is_not_resumed(history):
     history.require_restores(history.instants[-2:])
 
 
-@pytest.mark.parametrize("size", SIZES[:3])
+@pytest.mark.parametrize("size", [SIZES[0], SIZES[1], variant(SIZES[2])])
 def test_truncated_history_file_is_reported_and_repaired(history, size):
     """Until then, a backup of that timeline still restores, but no earlier one enters it."""
     history.change_timeline()

@@ -1,4 +1,4 @@
-"""Refresh a pre-production twice from a production's backups, one cluster after the other."""
+"""Refresh a pre-production twice from a production's backups, which one cluster plays in turn."""
 
 import re
 import secrets
@@ -7,16 +7,15 @@ import psycopg
 import pyrage
 import pytest
 
-from citadelle.apply import bootstrap, teardown
 from citadelle.clients import connect, engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.databases.dump.source import Source
 from citadelle.recovery.restore import copies, dump_copy, side_copy
-from tests.arena import raised
 from tests.backup._repository import now, refused, take
 from tests.busy._operations import succeed
+from tests.multidc._sites import with_env
 from tests.operator import started
 
 pytestmark = pytest.mark.slow
@@ -98,13 +97,13 @@ def dumps(arena, tmp_path):
 
 @pytest.fixture
 def preproduction(arena, dumps):
-    """Another cluster, which runs while the production is stopped."""
-    teardown.down(arena)
+    """The cluster as a pre-production, once the production's database and role are gone."""
+    succeed(arena, "db.add", "recette")
     try:
-        with raised("recette", EXTRA_DATABASES="recette", LOAD_MASKED_ONLY="oui") as cluster:
+        with with_env(arena, LOAD_MASKED_ONLY="oui") as cluster:
             yield cluster
     finally:
-        bootstrap.up(arena)
+        succeed(arena, "db.drop", "recette", "--yes")
 
 
 def test_a_second_refresh_replaces_the_first_and_neither_has_a_name(preproduction, dumps, tmp_path):

@@ -12,13 +12,12 @@ from citadelle.clients.patroni import Patroni
 from citadelle.lab import restore_drill
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings.majors import NEWEST
-from tests.arena import raised
+from tests.arena import SHORT_DRILLS, raised
 from tests.operator import invoke
 from tests.probes import cancel
 
 POOLED = ("pooled", "pooled_ro")
-# A restore drill has to write for longer than the archiving delay.
-VARIABLES = {"PG_MAJOR": NEWEST, "BACKUP_ARCHIVE_SECONDS": "20"}
+VARIABLES = {"PG_MAJOR": NEWEST, **SHORT_DRILLS}
 
 
 @pytest.fixture(scope="module")

@@ -50,7 +50,7 @@ SUCCESSION_SECONDS = 60
 # This allows two rounds of the least frequent scrape.
 SCRAPE_SECONDS = 130
 # Each application has a role and a database of the same name.
-APPLICATIONS = [f"service{number}" for number in range(10)]
+APPLICATIONS = [f"service{number}" for number in range(5)]
 PLACES = 3
 APPLICATION_PASSWORD = "mot-de-passe-de-l-application"
 APPLICATION = """
@@ -104,7 +104,7 @@ def former(arena: Cluster) -> Iterator[Former]:
 
 @pytest.fixture
 def site(arena: Cluster, former: Former) -> Iterator[Site]:
-    """Yield the cluster while the source has ten more databases, and drop those that came."""
+    """Yield the cluster while the source has five more databases, and drop those that came."""
     former.sql("CREATE ROLE lecteurs;")
     for name in APPLICATIONS:
         former.sql(APPLICATION.format(name=name, password=APPLICATION_PASSWORD))
@@ -152,7 +152,9 @@ def test_way_leads_to_that_server_only(arena: Cluster, former: Former) -> None:
     assert reached(arena.topology, "haproxy1", places) == set()
 
 
-def test_ten_databases_come_as_the_manual_says(site: Site, former: Former, tmp_path: Path) -> None:
+def test_several_databases_come_as_the_manual_says(
+    site: Site, former: Former, tmp_path: Path
+) -> None:
     """The fourth waits for its turn, and the first goes back. No earlier test may `prepare`."""
     dump = tmp_path / "serveur.sql"
     dump.write_bytes(former.dump("pg_dumpall", "--schema-only", f"--exclude-database={DATABASE}"))

@@ -97,7 +97,7 @@ def test_verification_keeps_to_its_sandbox(live, exported, tmp_path):
     subprocess.run(argv, cwd=copy, env=variables, timeout=SECONDS, check=True)
 
 
-@pytest.mark.parametrize("stopped", [False, True])
+@pytest.mark.parametrize("stopped", [pytest.param(False, marks=pytest.mark.variant), True])
 def test_up_repairs_what_an_earlier_release_replaced(live, other, stopped):
     """This is the Compose command of 1.4.0; on a stopped cluster it also creates the networks."""
     if stopped:

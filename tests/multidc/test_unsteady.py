@@ -79,7 +79,11 @@ def test_remote_standby_stays_synchronous_on_a_narrow_link(cluster):
 
 
 @pytest.mark.parametrize(
-    ("line", "name"), [("work_men = '8MB'", "work_men"), ("work_mem = 'beaucoup'", "work_mem")]
+    ("line", "name"),
+    [
+        ("work_men = '8MB'", "work_men"),
+        pytest.param("work_mem = 'beaucoup'", "work_mem", marks=pytest.mark.variant),
+    ],
 )
 def test_wrong_setting_typed_on_a_replica_is_named(cluster, line, name):
     node, file = Sites(cluster).remote, f"{PGDATA}/postgresql.auto.conf"

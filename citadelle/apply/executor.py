@@ -19,27 +19,19 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import (
-    applied,
-    bootstrap,
-    dispatch,
-    finishing,
-    ldap_check,
-    libraries,
-    plan_checks,
-    readiness,
-    rounds,
-)
-from citadelle.apply.degraded import access_changes, refusals, withdrawn_access
+from citadelle.apply import dispatch, finishing, rounds
+from citadelle.apply.checks import ldap_check, libraries, plan_checks, refusals
+from citadelle.apply.components import installation, lifecycle, readiness
+from citadelle.apply.degraded import access_changes, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
-from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.plan import diff, planner, reindexing, wal_room
+from citadelle.apply.plan import diff, maintenance_plan, planner, reindexing, wal_room
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.record import applied_inputs, doubtful_values, recording
+from citadelle.apply.state import unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
@@ -128,13 +120,13 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     """Compute and check the plan, touching nothing; raise CitadelleError if it must not run."""
     pki.require(cluster)
     if scope.node:
-        bootstrap.require_known(cluster.topology, scope.node)
+        lifecycle.require_known(cluster.topology, scope.node)
         if not cluster.topology.is_present(scope.node):
             raise refusals.error(
                 cluster.topology, f"{scope.node} ne redémarre pas : « invoke status »"
             )
     plan = _plan(cluster, scope)
-    applied.refuse_doubtful(cluster, plan.observed.record)
+    doubtful_values.refuse_doubtful(cluster, plan.observed.record)
     if _in_maintenance(cluster, plan):
         return replace(plan, actions=[*maintenance_plan.repairs(plan.observed.health)])
     return plan_checks.checked(cluster, plan, scope, strays=strays)
@@ -187,7 +179,7 @@ def _approved(operation: OperationContext, plan: Plan, approve: Approve) -> Plan
     approve(plan)
     if plan.of(Kind.REINDEX) or not reindexing.has_new_image(plan):
         return plan
-    bootstrap.build_images(operation.cluster, operation.steps)
+    installation.build_images(operation.cluster, operation.steps)
     plan = reindexing.added(plan)
     if plan.of(Kind.REINDEX):
         approve(plan)
@@ -312,7 +304,7 @@ def _apply_without_restart(operation: OperationContext, plan: Plan, image: str) 
     wal_room.check(cluster, replace(plan.observed, moves=()))
     libraries.refuse_pending(cluster, plan.observed.record)
     access_changes.withdraw(cluster, plan)
-    applied.record(cluster)
+    recording.record(cluster)
     actions = plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, None))
     if leader and plan.online:
@@ -323,7 +315,7 @@ def _renew_certificates(operation: OperationContext, plan: Plan, image: str) -> 
     """Deliver and reload the leaf certificates, and leave every other change pending."""
     cluster = operation.cluster
     actions = _certificate_actions(plan)
-    applied.record(cluster, applied.CERTIFICATES)
+    recording.record(cluster, applied_inputs.CERTIFICATES)
     # The expiry alert must still fire for the absent nodes, so its rules then stay as they are.
     only = reloadable.is_leaf if cluster.topology.absence.names else _is_renewed
     dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, only))

@@ -5,8 +5,9 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 
-from citadelle.apply import applied, bootstrap
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply import bootstrap
+from citadelle.apply.components import etcd_member, lifecycle
+from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
@@ -103,7 +104,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
         _refuse_other_files(cluster)
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
         compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
             image = ""
@@ -137,7 +138,7 @@ def _refuse_other_files(cluster: Cluster) -> None:
     with ignoring(CitadelleError):
         record = applied.read(cluster)
     if record:
-        if problem := applied.conflict(cluster, record, FORCE):
+        if problem := conflicts.conflict(cluster, record, FORCE):
             raise CitadelleError(problem)
     elif found := sorted({*_other_files(cluster), *_other_declarations(cluster)}):
         raise CitadelleError(

@@ -2,7 +2,10 @@
 
 import pytest
 
-from citadelle.apply import applied, bootstrap, first_start
+from citadelle.apply import bootstrap
+from citadelle.apply.checks import first_start
+from citadelle.apply.components import lifecycle
+from citadelle.apply.record import workstation
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import pgbackrest
@@ -38,10 +41,10 @@ def test_first_start_may_be_interrupted_and_run_again(cluster):
 def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monkeypatch):
     """The folder has no .env here, like a vault whose files this version cannot read yet."""
     monkeypatch.setattr(bootstrap.operations, "check", lambda *_: None)
-    monkeypatch.setattr(bootstrap, "_running", lambda _: set())
+    monkeypatch.setattr(lifecycle, "running", lambda _: set())
     monkeypatch.setattr(bootstrap.disk_moves, "resume", lambda *_: False)
     monkeypatch.setattr(bootstrap, "prepare", lambda *_: pytest.fail("The cluster was started."))
-    applied.adopt(cluster.home)
+    workstation.adopt(cluster.home)
 
     with refused():
         bootstrap.up(cluster)
@@ -49,7 +52,7 @@ def test_up_after_a_vault_import_is_refused_before_anything_starts(cluster, monk
 
 def test_vault_of_a_cluster_that_has_its_data_is_accepted(cluster, monkeypatch):
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: {"pg2"})
-    applied.adopt(cluster.home)
+    workstation.adopt(cluster.home)
 
     first_start.check_volumes(cluster)
 
@@ -71,7 +74,7 @@ def test_backups_show_a_former_cluster_to_a_folder_without_a_record(cluster, mon
 
 
 def test_destroy_allows_a_new_cluster(cluster):
-    applied.adopt(cluster.home)
-    applied.forget(cluster.home)
+    workstation.adopt(cluster.home)
+    workstation.forget(cluster.home)
 
     start(cluster)

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import bootstrap
 from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
@@ -50,7 +49,7 @@ def raised(
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:
-        bootstrap.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

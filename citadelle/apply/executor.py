@@ -336,12 +336,9 @@ def _certificate_actions(plan: Plan) -> list[Action]:
     """Return the deliveries and reloads of leaf certificates; CitadelleError if they need more."""
     deliveries = plan.of(Kind.DELIVER)
     paths = [path for delivery in deliveries for path in delivery.files]
-    new_authority = any(path.startswith("tls/ca-") for path in paths)
-    unlabelled = any(not instance.definition for instance in plan.observed.containers.values())
-    if new_authority or unlabelled:
+    if any(path.startswith("tls/ca-") for path in paths):
         raise CitadelleError(
-            "Une autorité, un nœud ou une version attend : « invoke up » l'applique, et les "
-            "certificats avec."
+            "Une autorité ou un nœud attend : « invoke up » l'applique, et les certificats avec."
         )
     # Include the containers that await replacement, since it may not come soon.
     reloads = diff.reloads(plan.desired, plan.observed, replacing=False)

@@ -23,7 +23,8 @@ from citadelle.databases import accounts, declared, extensions
 from citadelle.deploy import compose, delivery, images
 from citadelle.deploy.disk_checks import absent as absent_disks
 from citadelle.deploy.disk_checks import pending as pending_moves
-from citadelle.machines import data_volumes, preflight
+from citadelle.deploy.migration import records
+from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
@@ -69,7 +70,7 @@ def start(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
         _start_postgres(cluster, ran, spare)
     with steps.step("Comptes et configuration partagée") as report:
         refused = reconcile(cluster, report)
-        data_volumes.ensure_unarchived(cluster, *cluster.topology.present(cluster.pg))
+        records.convert_volumes(cluster)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
     if held := [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]:

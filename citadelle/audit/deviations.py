@@ -15,29 +15,13 @@ from yaml import MappingNode, Node, ScalarNode
 from citadelle.audit.limits import LIMITS, KnownLimit
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE
+from citadelle.model.env.migration import kept_files
 from citadelle.model.parsing import spelling, text_files, timestamps, yaml_files
 from citadelle.model.parsing.yaml_files import scalar_of
 
 FILE = Path("config/audit/ecarts.yml")
 LARGEST_BYTES = 256 * text_files.KIB
 REQUIRED = ("controle", "justification", "relu_par", "le", "revoir_avant")
-# Releases up to 1.3.0 shipped the known limits in that file, with this reviewer and these dates.
-# A site that edited or copied the file still has those entries, which nobody there accepted.
-SHIPPED_REVIEWER = "responsable du projet"
-SHIPPED_DATES = {
-    "CT-24": ("2026-12-31", "2027-06-30"),
-    "LI-04": ("2026-11-22", "2027-05-22"),
-    "LI-05": ("2026-11-22", "2027-11-22"),
-    "LI-07": ("2026-11-22", "2027-02-22"),
-    "LI-08": ("2026-11-22", "2027-11-22"),
-    "LI-09": ("2026-11-22", "2027-11-22"),
-    "LI-10": ("2026-11-22", "2027-11-22"),
-    "LI-11": ("2026-11-22", "2027-11-22"),
-    "LI-12": ("2026-11-22", "2027-05-22"),
-    "LI-13": ("2026-11-22", "2027-05-22"),
-    "LI-14": ("2026-11-22", "2027-05-22"),
-    "LI-15": ("2026-12-17", "2027-06-17"),
-}
 
 
 @dataclass(frozen=True)
@@ -78,12 +62,8 @@ def exemptions(home: Path = SITE, *, several: bool = False) -> Exemptions:
 
 
 def _was_shipped(entry: Deviation) -> bool:
-    """Return whether an entry still has the reviewer, dates and scope that a release gave it."""
-    return (
-        entry.reviewer == SHIPPED_REVIEWER
-        and (str(entry.reviewed), str(entry.until)) == SHIPPED_DATES.get(entry.identifier)
-        and entry.one_machine
-        == (entry.identifier in LIMITS and LIMITS[entry.identifier].one_machine)
+    return kept_files.is_shipped_deviation(
+        entry.identifier, entry.reviewer, entry.reviewed, entry.until, one_machine=entry.one_machine
     )
 
 

@@ -27,7 +27,6 @@ from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.shared import data_paths
-from citadelle.shared.repository_layout import STANZA
 
 NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
 DAY = 24 * 3600
@@ -52,8 +51,6 @@ FLUSH_SECONDS = 60
 # After this long, the causes that waiting cannot cure are looked for.
 QUICK_SECONDS = 3
 PUSH_ERROR, LOG_LINES = re.compile(r"P00 +ERROR: (.+)"), 2000
-# pgBackRest waits a few seconds for each replica that is not up yet.
-OPEN_SECONDS = 300
 REASON_WIDTH = 240
 # A workstation keeps its time less well than a server; the alert HorlogeFausse is stricter.
 SKEW_SECONDS = 60
@@ -257,14 +254,10 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
         return
     known = pgbackrest.state(cluster.topology)
     s = cluster.settings
-    if s.backup_stanza in known.get("stanzas", [STANZA]) and known["version"] == s.pg_major:
+    if s.backup_stanza in known["stanzas"] and known["version"] == s.pg_major:
         return
     with steps.step("Dépôt des sauvegardes"):
-        if "stanzas" in known:
-            pgbackrest.new_stanza(cluster.topology, "create", s.backup_stanza)
-        else:  # the repository still has the image of an earlier release
-            order = "stanza-upgrade" if known["version"] else "stanza-create"
-            pgbackrest.run(cluster.topology, order, seconds=OPEN_SECONDS)
+        pgbackrest.new_stanza(cluster.topology, "create", s.backup_stanza)
 
 
 def exist(topology: Topology) -> bool:
@@ -287,15 +280,11 @@ def take(
     Raises:
         CitadelleError: with pgBackRest's own reason.
     """
-    if pgbackrest.outdated(cluster.topology):  # the backup that one takes before an upgrade
-        pgbackrest.run(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
-        return {}
     return _job(cluster, "Sauvegarde", report, kind, *(["attach"] if attach else []))
 
 
 def verify(cluster: Cluster, report: Callable[[str], None], *, only_current: bool = False) -> None:
     """Verify every backup and WAL segment. The repository's state then lists the damage."""
-    pgbackrest.require_current(cluster.topology)
     _job(cluster, "Vérification", report, "verify-current" if only_current else "verify", "attach")
 
 

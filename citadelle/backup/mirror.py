@@ -50,11 +50,11 @@ def _repair_command(kind: str) -> str:
 
 
 def _differences(kind: str, copy: CopyStatus) -> Iterator[str]:
-    """Yield the files that a copy keeps unchanged; release 1.3.0 reports none."""
+    """Yield the files that a copy keeps unchanged."""
     name, repair = NAMES[kind][0], _repair_command(kind)
-    if lost := copy.get("lost"):
+    if lost := copy["lost"]:
         yield f"le dépôt a perdu {_first(lost)}, que {name} garde : {repair}"
-    if suspects := copy.get("suspects"):
+    if suspects := copy["suspects"]:
         yield (
             f"le dépôt et {name} diffèrent sur {_first(suspects)} : « invoke backup.verify » dit "
             "si le dépôt est abîmé (docs/sauvegardes.md, « Réparer le dépôt »)"
@@ -71,7 +71,7 @@ def info_warnings(topology: Topology, repository: Repository) -> Iterator[str]:
 
 def _damaged_info(kind: str, copy: CopyStatus) -> Iterator[str]:
     name, repair = NAMES[kind][0], _repair_command(kind)
-    for file in copy.get("damaged_info", ()):
+    for file in copy["damaged_info"]:
         rewrite = ", ou à défaut « invoke backup »" if file.endswith("backup.info") else ""
         yield f"{file} ou son double est abîmé, et {name} ne les reçoit plus : {repair}{rewrite}"
 
@@ -88,8 +88,7 @@ def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
         if copy["date"] and kind in topology.settings.backup_copies:
             lock = f" ; verrou {copy['lock']} de {copy['days']:.0f} j" if copy["days"] else ""
             yield f"Copie {kind.upper()} il y a {duration(_age(repository, copy))}{lock}."
-            # Release 1.3.0 sends everything in one pass, and reports one date.
-            if copy.get("complete", copy["date"]) < copy["date"] - OLD_SECONDS:
+            if copy["complete"] < copy["date"] - OLD_SECONDS:
                 yield "Cette date est celle de son WAL : le reste de la copie est encore en cours."
 
 

@@ -46,7 +46,7 @@ class Backup:
     first: int
     last: int
     error: bool
-    # This is PostgreSQL's major version, which a repository of an earlier release does not report.
+    # This is PostgreSQL's major version.
     version: str = ""
     # This says, in French, why the backup cannot be restored.
     damage: str = ""
@@ -175,7 +175,6 @@ class Repository:
         start, last = min(backup.stop for backup in chain), chain[-1]
         gap = self._gap_after(last)
         arrived = _moment(gap["since"]) if gap else self.archived or last.stop
-        # Up to release 1.5.0, the repository reports no commit.
         end = last.reaches or max(arrived, last.stop)
         return Span(start, max(start, end), arrived)
 
@@ -199,8 +198,7 @@ def observe(
         state = pgbackrest.state(topology, seconds)
     except CitadelleError:
         return None
-    # Up to release 1.5.0, the repository does not report its time.
-    clock = _clock(topology.backup[0], state.get("clock", asked_at), asked_at)
+    clock = _clock(topology.backup[0], state["clock"], asked_at)
     archiver = _archiver(topology, leader) if leader else (Clock(), None)
     if archiver is None:
         return replace(read(state, None, clock), silent_primary=leader)
@@ -226,8 +224,8 @@ def read(state: State, failed_at: float | None = None, clock: Clock | None = Non
     late = None
     if failed_at is not None and archived is not None and failed_at > archived.timestamp():
         late = int((clock.now() - archived).total_seconds())
-    since = _optional_moment(state.get("since"))
-    last = state.get("drill")  # an earlier release reports neither field
+    since = _optional_moment(state["since"])
+    last = state["drill"]
     return Repository(
         backups,
         tuple(state["gaps"]),
@@ -235,21 +233,21 @@ def read(state: State, failed_at: float | None = None, clock: Clock | None = Non
         late,
         since,
         _drill(last) if last else None,
-        verified=_optional_moment(state.get("verified")),
-        damaged_wal=tuple(state.get("damaged_wal", ())),
-        unexplained=state.get("unexplained", False),
-        copies=state.get("copies", {}),
+        verified=_optional_moment(state["verified"]),
+        damaged_wal=tuple(state["damaged_wal"]),
+        unexplained=state["unexplained"],
+        copies=state["copies"],
         branches=timelines.read(state),
-        damaged_nodes=state.get("damaged_nodes", {}),
+        damaged_nodes=state["damaged_nodes"],
         failure=state.get("failure", ""),
         full=state.get("full", False),
-        stanza=state.get("stanza", STANZA),
-        locked=tuple(state.get("locked", ())),
-        rotating=tuple(state.get("rotating", ())),
-        expired=tuple(state.get("expired", ())),
+        stanza=state["stanza"],
+        locked=tuple(state["locked"]),
+        rotating=tuple(state["rotating"]),
+        expired=tuple(state["expired"]),
         archives=tuple(state.get("archives", ())),
         missing_archives=tuple(state.get("missing_archives", ())),
-        damaged_histories=tuple(state.get("damaged_histories", ())),
+        damaged_histories=tuple(state["damaged_histories"]),
         clock=clock,
     )
 
@@ -265,11 +263,11 @@ def _backup(row: BackupRow) -> Backup:
         first=row["first"],
         last=row["last"],
         error=row["error"],
-        version=row.get("version", ""),
-        damage=row.get("damage", ""),
-        abandoned=row.get("abandoned", False),
-        stanza=row.get("stanza", STANZA),
-        reaches=_optional_moment(row.get("reaches")),
+        version=row["version"],
+        damage=row["damage"],
+        abandoned=row["abandoned"],
+        stanza=row["stanza"],
+        reaches=_optional_moment(row["reaches"]),
     )
 
 

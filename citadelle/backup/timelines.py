@@ -28,11 +28,9 @@ class Timelines:
     rivals: dict[int, datetime]
 
 
-def read(state: State) -> Timelines | None:
-    """Parse the timelines of `keeper.py state`. Return None if an earlier release omits them."""
-    summary = state.get("timelines")
-    if not summary:
-        return None
+def read(state: State) -> Timelines:
+    """Parse the timelines of `keeper.py state`."""
+    summary = state["timelines"]
     return Timelines(
         current=summary["current"],
         ends=dict(summary["ends"]),

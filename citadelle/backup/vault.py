@@ -27,6 +27,7 @@ from citadelle.base.workspace import PGDG_KEYS, Home
 from citadelle.deploy.images.freshness import today
 from citadelle.model.env import encryption, identity, keyring, one_secret, private_files, repository
 from citadelle.model.env.keyring import Keyring
+from citadelle.model.env.migration import kept_files
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 
@@ -37,7 +38,6 @@ SHORTEST = 16
 LARGEST_BYTES = 64 * 1024 * 1024
 # This member holds the data keys, as an age identity file. It is never written to the home.
 DATA_KEYS = "trousseau.cle"
-BOM = "\ufeff"
 
 
 def contents(home: Home) -> dict[str, Path]:
@@ -192,19 +192,13 @@ def _archive(kept: Mapping[str, bytes]) -> bytes:
 
 def _as_typed(passphrase: str) -> str:
     """Return a passphrase as a keyboard gives it: composed accents, and nothing around it."""
-    return unicodedata.normalize("NFC", passphrase.removeprefix(BOM).strip())
+    return unicodedata.normalize("NFC", passphrase.removeprefix("\N{BYTE ORDER MARK}").strip())
 
 
 def _spellings(passphrase: str) -> list[str]:
-    """Return the passphrases to try, the likeliest first.
-
-    Earlier releases took a file's first line as it was: with the carriage return and the byte order
-    mark of Windows, the space that its `echo` leaves, or decomposed accents.
-    """
+    """Return the passphrases to try, the likeliest first."""
     typed = _as_typed(passphrase)
-    found = [typed, passphrase, f"{passphrase}\r", f"{typed} \r"]
-    found += [f"{BOM}{passphrase}\r", f"{BOM}{passphrase}", unicodedata.normalize("NFD", typed)]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys([typed, *kept_files.vault_passphrases(passphrase, typed)]))
 
 
 def _opened(source: Path, passphrases: Iterable[str]) -> bytes:

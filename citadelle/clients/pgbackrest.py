@@ -36,30 +36,17 @@ def state(topology: Topology, seconds: float = READ_SECONDS) -> State:
     """Return the repository's state from docker/backup/keeper.py, or raise CitadelleError."""
     output = engine.execute(jobs_container(topology), *KEEPER, "state", seconds=seconds)
     found: State = json.loads(output)
+    if "clock" not in found:
+        raise CitadelleError(
+            "Le dépôt des sauvegardes date d'avant la version 1.6.0 : « invoke certs up » le met à "
+            "niveau."
+        )
     return found
 
 
 def check(topology: Topology) -> None:
     """Check that the files of every backup exist. `state` then lists the damaged backups."""
-    require_current(topology)
     engine.execute(jobs_container(topology), *KEEPER, "check", seconds=READ_SECONDS)
-
-
-def outdated(topology: Topology) -> bool:
-    """Tell whether the repository still runs the image of a release without jobs.py."""
-    # A missing file gives an empty output, whereas a missing container still raises.
-    return not engine.execute(
-        jobs_container(topology), "sh", "-c", f"ls {program('jobs')[1]} || true"
-    )
-
-
-def require_current(topology: Topology) -> None:
-    """Raise CitadelleError if the repository's image is too old to check the backups."""
-    if outdated(topology):
-        raise CitadelleError(
-            "Le dépôt a encore l'image d'une version qui ne contrôle pas ses fichiers : « invoke "
-            "certs up » la remplace."
-        )
 
 
 def program(name: str) -> tuple[str, str]:
@@ -83,7 +70,7 @@ def damaged_nodes(topology: Topology, seconds: float = PROBE_SECONDS) -> list[st
     if not topology.backup:
         return []
     try:
-        return list(state(topology, seconds).get("damaged_nodes", ()))
+        return list(state(topology, seconds)["damaged_nodes"])
     except CitadelleError:
         return None
 

@@ -24,7 +24,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 
 # The console disconnects a client whose command it reads in part, or whose answer it cannot write
-# at once. So many commands fit in its buffer (pkt_buf, 4096 bytes in 1.1.0) whatever the names, and
+# at once. So many commands fit in its buffer (pkt_buf, 4096 bytes or more) whatever the names, and
 # their answers in its socket, which counts up to 1.3 kB for each and holds at least 45 kB.
 BATCH = 24
 # A pooler answers a batch in milliseconds.

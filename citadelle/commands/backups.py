@@ -61,9 +61,11 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
     """
     from citadelle.backup import backups, repository
     from citadelle.clients import pgbackrest
+    from citadelle.deploy.migration import older_images
 
     with handle_errors(GOES_ON), cluster_lock("backup"):
         cluster = available_cluster()
+        older_images.refuse(cluster.home)
         backups.require(cluster.topology)
         kind = next((k for k, v in BACKUP_TYPES.items() if v == TYPES.get(folded(kind))), kind)
         if kind not in BACKUP_TYPES:

@@ -43,6 +43,9 @@ CHANGES_WITHOUT_LOCK = (
     "watch.try",
 )
 
+# A cluster that is older than 1.6.0 accepts these commands, and those that are for any version.
+FOR_OLDER_CLUSTERS = ("up", "down", "destroy")
+
 NEEDS: dict[str, Needs | None] = {
     # These commands may end an outage.
     "start": Needs((NODES,), urgent=True, any_version=True),

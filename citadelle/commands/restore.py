@@ -22,7 +22,6 @@ from citadelle.commands.db.transfers import exit_if_incomplete
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     YES,
-    ask_secret,
     available_cluster,
     cluster_lock,
     confirm,
@@ -200,14 +199,10 @@ def _declared(cluster: Cluster, base: str) -> str:
 def _restore_table(cluster: Cluster, request: Request, database: str, table: str) -> None:
     from citadelle.recovery.restore import side_copy
 
-    password = ""
-    if side_copy.needs_password(cluster, database):
-        warn("Après « invoke up », cette commande ne demandera plus de mot de passe.")
-        password = ask_secret(f"Mot de passe de {cluster.settings.databases[database]} : ")
     side_copy.restore(cluster, request, Steps())
     side_copy.require_database(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):
-        kept = side_copy.restore_table(cluster, table, database, password)
+        kept = side_copy.restore_table(cluster, table, database)
     if kept:
         schemas = ", ".join(kept)
         _print(

@@ -198,12 +198,12 @@ def up(
     """
     from citadelle import pki
     from citadelle.apply import executor, finishing
-    from citadelle.apply.components import teardown
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.procedures import backup_key, revert
     from citadelle.apply.record import conflicts
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
+    from citadelle.deploy.migration import mislabelled
     from citadelle.model.drift import Repair
     from citadelle.model.env import migration
     from citadelle.model.validation import inventory_rules
@@ -222,7 +222,7 @@ def up(
         )
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn(*inventory_rules.warnings(cluster.topology), *ends)
-        teardown.remove_mislabelled(cluster, work.steps)
+        mislabelled.remove(cluster, work.steps)
         with conflicts.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
                 # Whatever would refuse `up` must do so before anything is undone.

@@ -26,7 +26,7 @@ from citadelle.base.needs import DECLARATIONS
 from citadelle.base.progress import console, plain, printable, warn
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
-from citadelle.commands.needs import NEEDS
+from citadelle.commands.needs import FOR_OLDER_CLUSTERS, NEEDS
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -112,8 +112,11 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
     with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
         if not needs.any_version:
             from citadelle.apply.record import conflicts
+            from citadelle.deploy.migration import older_images
 
             conflicts.refuse_older_tool(home())
+            if task not in FOR_OLDER_CLUSTERS:
+                older_images.refuse(home())
         # A vault's files are compared, byte for byte, with those that the folder already has.
         if DECLARATIONS in needs.resources and task != "vault.import":
             convert_folder(urgent=needs.urgent)

@@ -256,7 +256,7 @@ def _templates_digest() -> str:
 def mismatches(one: Database, state: State) -> dict[str, str]:
     """Return the fixed properties of a database that are not the declared ones."""
     there = {**state.databases.get(one.name, {})}
-    # If an earlier release created it, or its line was removed, only its ACL shows its owner.
+    # Without a record of it, as when its line was removed, only its ACL shows its owner.
     creators = there.get("creators", ())
     other_owner = "" if one.owner in creators else ", ".join(creators)
     there["owner"] = state.applied.get((DATABASE, one.name), {}).get("owner") or other_owner

@@ -23,6 +23,7 @@ from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
 from citadelle.deploy.images import image_build
+from citadelle.deploy.migration import records
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, ldap_auth, timeouts
 from citadelle.model.network.flows import external_servers, published
@@ -54,7 +55,7 @@ LABEL = "definition"
 # Increment this when new machines cannot work beside older ones: `roll` then defers to `up`.
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
-# The tag of the whole set of images. Up to release 1.4.0, each image had this tag.
+# The tag of the whole set of images.
 SET_TAG = "IMAGE_TAG"
 TAG_VARIABLES = {stage: f"{SET_TAG}_{stage.upper()}" for stage in images.STAGES}
 # The kinds of port that Compose does not need: published ports, and those of external servers.
@@ -155,11 +156,6 @@ def image_tags(topology: Topology, edition: str | None = None) -> dict[str, str]
     return {SET_TAG: images.tag(topology, edition), **own}
 
 
-def _with_stage_tags(known: Mapping[str, str]) -> dict[str, str]:
-    """Complete the variables of a release whose images shared one tag."""
-    return {**dict.fromkeys(TAG_VARIABLES.values(), known[SET_TAG]), **known}
-
-
 def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> dict[str, str]:
     """Return every variable of the Compose file; none is a secret."""
     s = topology.settings
@@ -239,7 +235,7 @@ def read_env(path: Path) -> dict[str, str]:
     if not path.is_file():
         return {}
     lines = path.read_text(encoding="utf-8").splitlines()
-    return dict(line.split("=", 1) for line in lines if "=" in line)
+    return records.compose_variables(dict(line.split("=", 1) for line in lines if "=" in line))
 
 
 def env_file(content: Mapping[str, str]) -> str:
@@ -295,11 +291,8 @@ def ensure(cluster: Cluster) -> Path:
         _write_compose_files(cluster, known)
         files.replace(environment, env_file(known).encode())
     if not all(_compose_path(cluster, machine).is_file() for machine in cluster.topology.machines):
-        # An earlier release kept its Compose file elsewhere.
-        known = _with_stage_tags(read_env(environment))
-        if known != read_env(environment):
-            files.replace(environment, env_file(known).encode())
-        _write_compose_files(cluster, wanted(cluster) | known)
+        # Git shares the variables, but not the Compose files.
+        _write_compose_files(cluster, wanted(cluster) | read_env(environment))
     return environment
 
 
@@ -327,7 +320,7 @@ def _tags_among(topology: Topology, names: Sequence[str]) -> dict[str, str]:
 
 def image(cluster: Cluster, stage: str) -> str:
     """Return the name of an image that the cluster runs on; a newer one may await `roll`."""
-    known, s = _with_stage_tags(read_env(ensure(cluster))), cluster.settings
+    known, s = read_env(ensure(cluster)), cluster.settings
     # A copy may be of another major version than the cluster.
     same = known.get(MAJOR) == s.pg_major
     own = known["PG_SUFFIX"] if same else images.suffix(s)

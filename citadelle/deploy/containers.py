@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
@@ -159,3 +159,13 @@ def _down(topology: Topology, found: Found) -> list[str]:
         and found[name].status in ("created", "exited")
         and found[name].restart_policy != "no"
     ]
+
+
+def stop_batches(names: Sequence[str]) -> list[list[str]]:
+    """Group the containers that can be stopped together; the pause containers come last.
+
+    Those stop one by one: when several leave a network at once, the engine may miscount its
+    endpoints, and then refuses to remove the network until it restarts (moby#42119).
+    """
+    pods = [name for name in names if name.endswith("-net")]
+    return [[name for name in names if name not in pods], *([name] for name in pods)]

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Volume
 from citadelle.deploy import images
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology.roles import UID, Role
-from citadelle.shared.data_paths import DATA, PGDATA, UNARCHIVED
+from citadelle.shared.data_paths import DATA, PGDATA
 
 # This creates an empty data directory, which a replica then fills by cloning the primary.
 CREATE_PGDATA = (
@@ -34,20 +33,6 @@ def run_on_node(cluster: Cluster, node: str, script: str) -> str:
     """Run a shell script on the data volume of a node."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
     return run(image, f"{cluster.name}_data-{node}", script)
-
-
-def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
-    """Create the folder of docker/backup/keep-wal on volumes made by an earlier release."""
-    owner = UID[Role.PG]
-    for node in nodes:
-        try:
-            engine.execute(cluster.topology.container(node), "test", "-w", UNARCHIVED)
-        except CitadelleError:
-            run_on_node(
-                cluster,
-                node,
-                f"mkdir -p -m 700 {UNARCHIVED}; chown -h {owner}:{owner} {UNARCHIVED}",
-            )
 
 
 def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:

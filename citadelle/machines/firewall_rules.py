@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from rich.table import Table
 
 from citadelle.base.progress import table
+from citadelle.deploy.migration import records
 from citadelle.model.network.firewall import OpenPort
 
 ANYBODY = "applications"
@@ -50,8 +51,7 @@ def nftables(listeners: Sequence[OpenPort], cluster: str) -> str:
     They run at priority -300 (raw), before Docker's DNAT, because the chains in which hosts usually
     filter, such as those of ufw and firewalld, never see published ports.
 
-    Each cluster has its own table. The single table of releases up to 1.2.0 is deleted, because it
-    would keep dropping the packets of a machine that was added since.
+    Each cluster has its own table.
     """
     name = f"inet citadelle_flux_{cluster}"
     address = listeners[0].machine.address
@@ -71,8 +71,7 @@ def nftables(listeners: Sequence[OpenPort], cluster: str) -> str:
         if e.vrrp
     )
     return (
-        f"# {listeners[0].machine.name}\n{own}"
-        "table inet citadelle_flux {}\ndelete table inet citadelle_flux\n"
+        f"# {listeners[0].machine.name}\n{own}{records.DELETE_SHARED_TABLE}"
         f"table {name} {{}}\ndelete table {name}\n"
         f"table {name} {{\n  chain entree {{\n"
         f"    type filter hook prerouting priority -300; policy accept;\n{body}\n  }}\n}}\n"

@@ -18,7 +18,8 @@ from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff import volume_files
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose, images, placement
-from citadelle.machines import mislabelled, port_collisions, subnet, survey, vip
+from citadelle.deploy.migration import mislabelled
+from citadelle.machines import port_collisions, subnet, survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
 from citadelle.model.topology import credentials

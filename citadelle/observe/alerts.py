@@ -169,10 +169,10 @@ class Attempts(NamedTuple):
 def _attempts(prometheus: Prometheus) -> Attempts:
     attempts = Attempts(Counter(), Counter())
     names = "alertmanager_notification_requests(_failed)?_total"
-    for row in prometheus.query(f'{{__name__=~"{names}", instance="{prometheus.node}"}}'):
+    selector = f'{{__name__=~"{names}", instance="{prometheus.node}", receiver_name!=""}}'
+    for row in prometheus.query(selector):
         counts = attempts.failed if "failed" in row["__name__"] else attempts.tried
-        # The Alertmanager of an earlier release does not name the receivers.
-        counts[row["integration"], row.get("receiver_name", "")] += int(row["value"])
+        counts[row["integration"], row["receiver_name"]] += int(row["value"])
     return attempts
 
 

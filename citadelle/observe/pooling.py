@@ -17,7 +17,7 @@ from citadelle.model.topology import Topology
 
 Row = dict[str, Any]
 
-# docker/extension/needs.c provides this setting; an earlier release's PostgreSQL lacks it.
+# docker/extension/needs.c provides this setting.
 NEEDS = """
 SELECT coalesce(json_agg(json_build_array(datname, rolname, application, kind, seconds)), '[]')
 FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)

@@ -1,7 +1,6 @@
 """The JSON in which docker/backup/ reports the repository's state and plans a restore.
 
-Dates are in Unix time. A repository may still run the previous release's image, so the workstation
-gives a default to the keys that are newer.
+Dates are in Unix time. A repository may still run the image of 1.6.0, so a newer key is optional.
 """
 
 from typing import NotRequired, TypedDict
@@ -97,7 +96,7 @@ class State(TypedDict):
     backups: list[BackupRow]
     version: str | None
     database: int
-    timelines: NotRequired[TimelineSummary]
+    timelines: TimelineSummary
     damaged_nodes: dict[str, str]
     gaps: list[Gap]
     archived: float | None
@@ -109,7 +108,7 @@ class State(TypedDict):
     damaged_wal: list[str]
     damaged_histories: list[str]
     stanza: str
-    stanzas: NotRequired[dict[str, int]]
+    stanzas: dict[str, int]
     # This gives, for each stanza that no key opens, when it last received WAL.
     locked: dict[str, float]
     rotating: list[str]
@@ -155,8 +154,8 @@ Databases = dict[str, Database]
 class Plan(TypedDict):
     """A restore, which planner.py plans and replay.py runs."""
 
-    # The restore reads these stanzas, its backup's first. Release 1.2.0 named none.
-    stanzas: NotRequired[list[str]]
+    # The restore reads these stanzas, its backup's first.
+    stanzas: list[str]
     # These describe the backup. A selective plan's size leaves out the excluded databases.
     label: str
     stop: float

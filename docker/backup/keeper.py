@@ -27,7 +27,7 @@ from zoneinfo import ZoneInfo
 from backup import jobs
 from backup.archives import collector
 from backup.archives.owed import SCHEDULE
-from backup.repository import clocks, integrity, retention, stanzas, take
+from backup.repository import clocks, integrity, migration, retention, stanzas, take
 from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, created, state
 from backup.repository.state_files import open_untrusted, replace, stored
 
@@ -283,7 +283,7 @@ def refresh_state(copies: list[str]) -> State | None:
     ages = retention.ages(known)
     for backup in known["backups"]:
         backup["age"] = ages[backup["label"]]
-    retention.record_earlier_expiry(known)
+    migration.record_expiry(known)
     damaged = known["damaged_nodes"]
     known["damaged_nodes"] = {node: damaged[node] for node in take.hosts() if node in damaged}
     return known | {"copies": {kind: known["copies"][kind] for kind in copies}}

@@ -1,7 +1,7 @@
 """Search the log volumes of one machine for `invoke trace`, and describe what they hold.
 
 The command sends this text, with the values of its shared constants, to a container that mounts
-each volume in a folder of SEARCHED. That image may be of an earlier release, so only `names` and
+each volume in a folder of SEARCHED. That image may be of release 1.6.0, so only `names` and
 `next_line` are imported from it.
 
 The input is a JSON object: ``since`` and ``until`` (seconds since the epoch), ``postgresql`` and

@@ -43,7 +43,7 @@ class History:
             return PERIOD_SECONDS
         if keys.primary != self.node.name:
             self._seen = None
-            # A primary of an earlier release notes nothing.
+            # Until a primary has noted its timeline, the repository tells which numbers are taken.
             if self.node.archives and not keys.below(TIMELINES):
                 names = filter(HISTORY.fullmatch, repository.archived().names())
                 self._record_in_etcd(keys, max((int(name[:8], 16) for name in names), default=1))

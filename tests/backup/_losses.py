@@ -3,11 +3,14 @@
 import json
 import textwrap
 import time
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
+from citadelle.clients import engine
+from citadelle.deploy.images.image_build import BUILD_SECONDS
 from citadelle.shared.repository_layout import REPOSITORY_PATH
 from tests.backup._local_repository import HOME, PAUSE, PRIMARY, LocalRepository
 
@@ -43,7 +46,8 @@ IMPORTS = f"""
 import datetime, json, pathlib, time
 from backup import keeper
 from backup.copies import fetch, repair, stanza_passes, status, target
-from backup.repository import clocks, contents, copy_reports, integrity, relist, retention, take
+from backup.repository import clocks, contents, copy_reports, integrity, migration, relist
+from backup.repository import retention, take
 contents.COPIES = copy_reports.COPIES = pathlib.Path("/tmp")
 contents.IN_FLIGHT_SECONDS = 0
 true_time, ahead = time.time, float(pathlib.Path("{REPOSITORY_CLOCK}").read_text())
@@ -58,6 +62,23 @@ copier.copy_wal(target.Target("sftp", target.own_folder(), "wal"))
 """
 SEGMENTS, BACKUPS = "archive/main/*/*/????????????????????????-*", "backup/main/[0-9]*"
 WAITING = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';"
+RECIPE = """
+FROM {}
+USER root
+RUN apt-get update && apt-get install -y rclone libfaketime
+USER postgres
+"""
+
+
+@contextmanager
+def built_image(base, name):
+    """Yield PostgreSQL's image, with rclone and a library that shifts the clock."""
+    recipe = RECIPE.format(base).encode()
+    engine.cli.docker("build", f"--tag={name}", "-", stdin=recipe, seconds=BUILD_SECONDS)
+    try:
+        yield name
+    finally:
+        engine.images.remove(name)
 
 
 @dataclass

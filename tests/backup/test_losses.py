@@ -12,13 +12,11 @@ import time
 import pytest
 
 from citadelle.backup import backups, repository
-from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Tmpfs
-from citadelle.deploy.images.image_build import BUILD_SECONDS
 from citadelle.model.topology.roles import UID, Role
 from tests import standalone
 from tests.backup import _local_repository
-from tests.backup._losses import BACKUPS, COPY, DAY, HOUR, SEGMENTS, History
+from tests.backup._losses import BACKUPS, COPY, DAY, HOUR, SEGMENTS, History, built_image
 from tests.unit.factory import CLUSTER
 
 
@@ -28,12 +26,6 @@ def variant(*values):
 
 SEEDS = os.environ.get("CITADELLE_LOSS_SEEDS", "").split() or ["1", variant("2")]
 ROUNDS = 5
-RECIPE = """
-FROM {}
-USER root
-RUN apt-get update && apt-get install -y rclone libfaketime
-USER postgres
-"""
 HISTORIES = "archive/main/*/*.history"
 EVERYTHING = f"{SEGMENTS} {BACKUPS}/backup.manifest"
 # truncate(1) empties a file, cuts it between two encrypted blocks, or cuts it inside one.
@@ -42,11 +34,8 @@ SIZES = ("0", "32", "-16", "-5")
 
 @pytest.fixture(scope="module")
 def image(request):
-    """PostgreSQL's image, with the rclone of the copies and a library that shifts the clock."""
-    name, recipe = "citadelle-losses:test", RECIPE.format(standalone.pg_image(request))
-    engine.cli.docker("build", f"--tag={name}", "-", stdin=recipe.encode(), seconds=BUILD_SECONDS)
-    yield name
-    engine.images.remove(name)
+    with built_image(standalone.pg_image(request), "citadelle-losses:test") as name:
+        yield name
 
 
 @pytest.fixture
@@ -114,7 +103,7 @@ def test_loss_that_nobody_repairs_leaves_the_copy_when_it_would_have_expired(his
 def test_what_an_earlier_release_expired_leaves_the_copy(history):
     history.server.pgbackrest("--repo1-retention-full=1 expire")
 
-    history.python("retention.DAY_SECONDS = 0; retention.record_earlier_expiry(contents.state())")
+    history.python("retention.DAY_SECONDS = 0; migration.record_expiry(contents.state())")
     history.copy()
 
     everything = f"archive/main/*/*/* {BACKUPS}/backup.manifest"
@@ -153,7 +142,7 @@ def test_clock_ahead_expires_nothing_before_the_retention_has_passed(history, pr
 
     history.take("full")
     history.run_for(hours=23)
-    history.python("retention.expire(); retention.record_earlier_expiry(contents.state())")
+    history.python("retention.expire(); migration.record_expiry(contents.state())")
     history.copy()
 
     assert {*before} <= {*history.files(EVERYTHING)} & {*history.copied(EVERYTHING)}

@@ -78,19 +78,6 @@ def test_its_logs_are_kept(hosting):
     await_kept_log(more, "pgbouncer3")
 
 
-def test_maintenance_ends_without_its_keeper(cluster, spare):
-    """A maintenance begun by 1.1.0 lacks this container, and `up` adds none until it ends."""
-    more = Cluster.load(cluster.home)
-    invoke(more, "machines.drain", "srv2")
-    spare.sh(f"{spare.engine} rm --force {more.name}-haproxy3-log")
-
-    assert "vos changements attendent" in invoke(more, "up", code=2)
-    assert "haproxy3-log" in invoke(more, "machines.resume")
-
-    invoke(more, "certs", "up")
-    assert problems(more) is None
-
-
 def test_keeper_moves_when_its_node_is_removed(hosting):
     """`node.remove` alone is enough, although the new keeper needs a certificate."""
     less = hosting("pgbouncer3")

@@ -9,8 +9,7 @@ from citadelle.apply.plan.planner import Plan
 from citadelle.apply.record.applied import Record
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import images, validate
-from citadelle.deploy.images import packages
+from citadelle.deploy import validate
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import pg_settings, spelling, variables
 from citadelle.model.settings import preload
@@ -80,18 +79,5 @@ def refuse_pending(cluster: Cluster, record: Record | None) -> None:
 
 def check_new_image(cluster: Cluster, plan: Plan, leader: str) -> None:
     """Refuse a new image in which a library of PG_PRELOAD is absent, or stops PostgreSQL."""
-    s, topology = cluster.settings, cluster.topology
-    if not (s.pg_preload and (image := rollout.new_image(plan.desired, plan.observed, leader))):
-        return
-    validate.settings(cluster)
-    if image.old.startswith(images.tags(topology, "")["pg"]):
-        return
-    # After the switchover, the former primary restarts in its old image with the new list. Only
-    # this release's launch.py is known to leave out a library that its image lacks.
-    running = engine.containers.get(topology.container(leader)).image_id
-    present = packages.library_names(topology.there(running, leader), s.pg_major)
-    if absent := [name for name in s.pg_preload if name not in present]:
-        raise CitadelleError(
-            f"Les images changent, et l'ancienne n'a pas {', '.join(absent)}. Aucun nœud n'a été "
-            "touché. Lancez « invoke up » sans cette bibliothèque dans PG_PRELOAD, puis avec elle."
-        )
+    if cluster.settings.pg_preload and rollout.new_image(plan.desired, plan.observed, leader):
+        validate.settings(cluster)

@@ -29,7 +29,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     keys.refuse_dropped(cluster, images.name(cluster.topology, "pod"))
     dns.check(cluster)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
-        # This is another operator's workstation, or an earlier release wrote the file.
+        # This workstation has no record of the version, so the data are asked.
         data_volumes.refuse_other_major(cluster)
     if pending := delivery.pending(cluster):
         with steps.step("Configurations validées par HAProxy"):
@@ -41,7 +41,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
         with steps.step("etcd : nouveau port des membres"):
             network_changes.update_peer_urls(old, cluster)
     if may_stop:
-        network_changes.renumber_networks(cluster, steps)
+        network_changes.stop_if_incompatible(cluster, steps)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):
         others = [c for c in cluster.topology.consumers if c.role is not Role.PG]

@@ -15,6 +15,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose
+from citadelle.deploy.migration import older_images
 from citadelle.model.cluster import Cluster
 
 
@@ -49,13 +50,14 @@ def update_peer_urls(old: Cluster, new: Cluster) -> None:
             client.call("/cluster/member/update", {"ID": member["ID"], "peerURLs": urls})
 
 
-def renumber_networks(cluster: Cluster, steps: Steps) -> None:
-    """Stop the cluster if one of its networks needs another subnet: Docker cannot change it.
+def stop_if_incompatible(cluster: Cluster, steps: Steps) -> None:
+    """Stop the cluster if a network needs another subnet, or if its release is too old to roll.
 
     Raises:
         CitadelleError: with nothing stopped, when another container is on such a network.
     """
-    if not (networks := _renumbered(cluster)):
+    networks, is_older = _renumbered(cluster), older_images.are_used(cluster)
+    if not (networks or is_older):
         return
     attached = {name for network in networks for name in network.members}
     if others := sorted(attached - {*teardown.services(cluster)}):
@@ -64,7 +66,8 @@ def renumber_networks(cluster: Cluster, steps: Steps) -> None:
             "n'a pas été arrêté : « docker network disconnect RÉSEAU CONTENEUR », « invoke up », "
             "puis « docker network connect »."
         )
-    with steps.step("Arrêt du cluster : ses réseaux changent"):
+    reason = "sa version change" if is_older else "ses réseaux changent"
+    with steps.step(f"Arrêt du cluster : {reason}"):
         teardown.down(cluster)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
@@ -183,13 +183,11 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
         warn(text)
 
 
-def wait_healthy(
-    cluster: Cluster, seconds: float = HEALTH_SECONDS, but: Collection[str] = ()
-) -> None:
-    """Wait until the cluster's status reports no obstacle; ``but`` need not run."""
+def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
+    """Wait until the cluster's status reports no obstacle."""
 
     def missing() -> str | None:
-        return joined(status.health(cluster).obstacles(but)) or None
+        return joined(status.health(cluster).obstacles()) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.oneoff import prune_guard
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.oneoff.disk_volumes import Store
-from citadelle.machines import mislabelled
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
 from citadelle.observe import operations
@@ -36,7 +35,7 @@ def down(cluster: Cluster) -> None:
     engine.containers.remove(*owned(cluster, "container", line=None))
     # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
-    for names in filter(None, (postgres, *_batches(present))):
+    for names in filter(None, (postgres, *containers.stop_batches(present))):
         engine.containers.stop(*names)
     prune_guard.protect_everywhere(cluster, stopping=True)
     engine.containers.remove(*present)
@@ -47,48 +46,11 @@ def down(cluster: Cluster) -> None:
             engine.networks.remove(*unused)
 
 
-def remove_mislabelled(cluster: Cluster, steps: Steps) -> None:
-    """Remove the containers and networks that another folder created under this cluster's name."""
-
-    def remove(machine: Machine) -> None:
-        try:
-            names = mislabelled.find(cluster, "container", machine)
-            networks = mislabelled.find(cluster, "network", machine)
-        except CitadelleError:  # the plan reports a silent machine or missing certificates
-            return
-        if names or networks:
-            with steps.step("Retrait des conteneurs créés depuis un autre dossier"):
-                for batch in _batches(names):
-                    engine.containers.stop(*batch)
-                engine.containers.remove(*names)
-                engine.containers.stop(*_without_pod(cluster, machine))
-                engine.networks.remove(*networks)
-
-    engine.each(cluster.topology.reachable, remove)
-
-
-def _without_pod(cluster: Cluster, machine: Machine) -> list[str]:
-    """Return the containers whose pause container is gone; the plan would wait for their answer."""
-    found = engine.containers.find(*owned(cluster, "container", [machine]))
-    present = {one.id for one in found}
-    return [one.name for one in found if one.lasting and one.joined and one.joined not in present]
-
-
 def release_vip(names: Iterable[str]) -> None:
     """Stop the keepalived containers among these: a killed one leaves its rules on the machine."""
     if found := [name for name in names if name.endswith("-vip")]:
         with ignoring(CitadelleError):  # the removal that follows reports the error
             engine.containers.stop(*found)
-
-
-def _batches(names: Sequence[str]) -> list[list[str]]:
-    """Group the containers that can be stopped together; the pause containers come last.
-
-    Those stop one by one: when several leave a network at once, the engine may miscount its
-    endpoints, and then refuses to remove the network until it restarts (moby#42119).
-    """
-    pods = [name for name in names if name.endswith("-net")]
-    return [[name for name in names if name not in pods], *([name] for name in pods)]
 
 
 def services(cluster: Cluster) -> list[str]:
@@ -108,7 +70,9 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
             _release(cluster, ca, machines)
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         release_vip(known if kind == "container" else ())
-        for batch in filter(None, _batches(known) if kind == "container" else [known]):
+        for batch in filter(
+            None, containers.stop_batches(known) if kind == "container" else [known]
+        ):
             with ignoring(CitadelleError):
                 engine.remove(kind, *batch)
         # Remove the rest one by one, to report the reason of each failure.

@@ -79,15 +79,6 @@ def refuse_on_absent(
 ) -> None:
     """Have the absent nodes refuse the accounts that are restricted since the ``former`` rules."""
     topology = cluster.topology
-    if (
-        former.get("pg", access_rules.OPEN) != access_rules.OPEN
-        and REFUSED_GROUP not in former["pg"]
-    ):
-        _warn(
-            "Les nœuds absents ont les fichiers d'une version précédente, et ignoreront toute "
-            "restriction de réseau. À leur retour, tenez-en les clients à l'écart jusqu'à "
-            f"« {topology.absence.command} »."
-        )
     for kind, text in former.items():
         nodes = _absent(topology, kind)
         restricted = _restricted(cluster, primary, nodes[0], text) if nodes else []

@@ -35,7 +35,6 @@ from citadelle.clients import engine, haproxy, pgbouncer, pgbouncer_batch, postg
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
-from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift
 
@@ -218,7 +217,6 @@ def retire_replica(operation: OperationContext, node: str) -> None:
     """Prepare a replica to stop: run a checkpoint, move the reads away, and stop its gateway."""
     topology = operation.cluster.topology
     with operation.steps.step(f"{node} : point de contrôle"):
-        data_volumes.ensure_unarchived(operation.cluster, node)
         postgres.checkpoint(topology, node)
     _wait_other_reader(operation, node)
     _leave_reads(operation, node, topology.container(f"{node}-gw"))

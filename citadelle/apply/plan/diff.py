@@ -11,8 +11,10 @@ from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.apply.record.change import Change
 from citadelle.apply.state.observed import Observed
+from citadelle.base import release
 from citadelle.clients.patroni import Member
 from citadelle.deploy import compose, reloadable
+from citadelle.deploy.migration import older_images
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.drift import Repair
 from citadelle.model.problem import Problem, ProblemKind, joined
@@ -34,8 +36,6 @@ ROLLING = (
     "ALERTS_PORT",
     "ALERTS_PEER_PORT",
 )
-# The values of the releases that did not have these variables.
-UNRECORDED = {"TRANSACTION_POOLING": "oui"}
 CLUSTER = "cluster"
 OUTAGE = "coupure du service, pour tous les clients"
 NEW_SETTINGS = "leurs sessions restent ouvertes, et prennent ces valeurs"
@@ -143,22 +143,22 @@ def _replace_all(desired: Desired, observed: Observed) -> Action | None:
 
 
 def cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
-    """Yield the ports, networks, authorities and secrets on which all nodes must agree."""
+    """Yield the release, ports, networks, authorities and secrets on which all nodes must agree."""
+    if older_images.are_among(observed.health.inspected.values()):
+        older = f"antérieure à {older_images.OLDEST_ROLLING}"
+        yield Change("la version de Citadelle", older, release.current().version)
     before = observed.environment
     for name, wanted in sorted(desired.environment.items()) if before else ():
-        old = before.get(name, UNRECORDED.get(name))
-        # A value is absent if an earlier release or this workstation did not record it, or if it is
-        # a new role's account.
-        if old == wanted or name in ROLLING or (old is None and name != "GENERATION"):
+        old = before.get(name)
+        # A value is absent if this workstation did not record it, or if its variable is new.
+        if old is None or old == wanted or name in ROLLING:
             continue
         if not name.startswith(compose.AUTHORITY):
             secret = name in compose.SECRET_DIGESTS
             shown = "un mot de passe interne" if name == compose.INTERNAL_SECRETS else name
-            yield Change(
-                shown, *(("(secret)", "(autre secret)") if secret else (old or "", wanted))
-            )
+            yield Change(shown, *(("(secret)", "(autre secret)") if secret else (old, wanted)))
         elif old not in observed.trusted:
-            yield Change(name, old or "", wanted)
+            yield Change(name, old, wanted)
 
 
 def _start(desired: Desired, observed: Observed) -> Iterator[Action]:

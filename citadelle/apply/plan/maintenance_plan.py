@@ -9,7 +9,7 @@ from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
 from citadelle.model.network import vip
 from citadelle.model.problem import Problem, ProblemKind
-from citadelle.model.topology import Topology, kept_logs
+from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe.operations.maintenance_state import nodes_of
 from citadelle.observe.snapshot import Status
@@ -57,8 +57,7 @@ def problems_elsewhere(seen: Status, machine: str) -> list[Problem]:
             return primary_is_alone
         return problem.machine == machine or problem.concerns(nodes)
 
-    problems = seen.problems(kept_logs.not_created(seen.topology, seen.containers))
-    return [problem for problem in problems if not is_expected(problem)]
+    return [problem for problem in seen.problems() if not is_expected(problem)]
 
 
 def substitute_standbys(topology: Topology, machine: str) -> list[str]:

@@ -22,7 +22,7 @@ from citadelle.base.workspace import Home
 from citadelle.databases.masking.job import KEY_FILE
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import keyring, private_files, repository
+from citadelle.model.env import keyring, private_files
 from citadelle.model.topology import credentials
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import ca_rotation
@@ -101,8 +101,6 @@ def _begin(cluster: Cluster, operation: OperationContext) -> Progress:
     if backup_key.unfinished(cluster):
         backup_key.rotate(cluster, operation.steps)
     _replace_authorities(cluster := Cluster.load(home), operation)
-    if ring:
-        repository.share(home)  # the .gitignore of an earlier release does not name the record
     known = [one for one in EXTERNAL_PLANES if ca_rotation.stage(home, one) is not Stage.ALONE]
     progress = Progress(cluster.settings.backup_stanza, known)
     progress.save(home)

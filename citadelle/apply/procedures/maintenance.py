@@ -29,7 +29,6 @@ from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import ProblemKind, joined
-from citadelle.model.topology import kept_logs
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import alerts, operations, probe, routes, status
 from citadelle.observe.operations import maintenance_state
@@ -305,10 +304,8 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
     for action in actions:
         dispatch.act(operation, [action])
     node_maintenance.end_substitution(operation)
-    if later := kept_logs.not_created(topology, seen.containers):
-        operation.notes.append(f"Il manque {', '.join(later)} : lancez « invoke certs up ».")
     with operation.steps.step(f"{name} de retour, cluster sain"):
-        readiness.wait_healthy(cluster, BACK_SECONDS, later)
+        readiness.wait_healthy(cluster, BACK_SECONDS)
     leader = Patroni(cluster).require_leader()
     if topology.is_remote(leader):
         operation.notes.append(

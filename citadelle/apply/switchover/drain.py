@@ -63,9 +63,8 @@ IDLE_SECONDS = 2.0
 # query_wait_timeout (pgbouncer.ini).
 HELD_SECONDS = 25.0
 
-# The grace period after which no transaction may start. An earlier release's PostgreSQL lets them
-# start, and those are not waited for. The short period applies after a failed attempt: a
-# transaction that opens a second connection waits on the paused pool, so few must start.
+# The grace period after which no transaction may start. The short period applies after a failed
+# attempt: a transaction that opens a second connection waits on the paused pool, so few must start.
 GRACE_MS, SHORT_GRACE_MS = 1000, 100
 # After this many failed attempts, a transaction idle for this long is assumed to wait that way.
 FAILURES, STUCK_SECONDS = 3, 1.5

@@ -43,6 +43,7 @@ class Container:
     image: str = ""
     image_id: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    entrypoint: tuple[str, ...] = ()
     service: str = ""
     lasting: bool = False
     status: str = "running"
@@ -80,6 +81,7 @@ def parse(found: api.Json, machine: Machine = HERE) -> Container:
         image=LocatedName(images.short(config["Image"]), machine),
         image_id=LocatedName(found["Image"], machine),
         labels=api.own_labels(labels),
+        entrypoint=tuple(config.get("Entrypoint") or ()),
         service=labels.get("com.docker.compose.service", ""),
         lasting=labels.get("com.docker.compose.oneoff") == "False",
         status=podman.STATES.get(state["Status"], state["Status"]),

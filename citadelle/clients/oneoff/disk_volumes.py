@@ -46,8 +46,6 @@ SECONDS = 24 * 3600
 SYSTEM_ENTRIES = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
 # The first error is the engine's for a missing path, the second the kernel's for a dead disk.
 MISSING_DISK_ERRORS = ("bind source path does not exist", "input/output error")
-# The engine reports this for the pod image of release c34f391, which has no Python.
-NO_PYTHON = "executable file not found"
 # $1: the cluster's folder. A mount point shows the root of its file system, or a Btrfs subvolume.
 SURVEY = """
 import json, os, sys
@@ -128,12 +126,6 @@ class Store:
                 "python3", "-Ic", SURVEY, self.cluster
             )
         except CitadelleError as error:
-            if NO_PYTHON in str(error):
-                raise CitadelleError(
-                    f"Les images de {self.machine.name} sont trop anciennes pour examiner {path}. "
-                    "Mettez d'abord le cluster à niveau sans « disks » dans machines.yml (« invoke "
-                    "up »), puis ajoutez les disques."
-                ) from None
             if not any(words in str(error).lower() for words in MISSING_DISK_ERRORS):
                 raise
             return DiskSurvey(mounted=False, others=[], folders={})

@@ -22,12 +22,6 @@ Row = dict[str, Any]
 MEBI = 2**20
 
 PROGRAMS_FOLDER = "/usr/local/lib/citadelle"
-# In images up to release 1.4.0, backup/ has no subfolder. Up to 942d7a4, most programs are directly
-# in this folder.
-RUN_PROGRAM = (
-    'for file in "$0/$1" "$0/${1%%/*}/${1##*/}" "$0/${1##*/}"; do [ ! -e "$file" ] || break; done; '
-    'shift; exec /usr/bin/python3 "$file" "$@"'
-)
 SHARED_IMPORT = re.compile(r"^from (citadelle\.shared\.\w+) import (.+)$", re.MULTILINE)
 
 
@@ -74,8 +68,8 @@ def format_progress(done: int, total: int, recent: int, seconds: float) -> str:
 
 
 def program_command(path: str) -> tuple[str, ...]:
-    """Return the command that runs docker/``path`` in an image of this or an earlier release."""
-    return "sh", "-c", RUN_PROGRAM, PROGRAMS_FOLDER, path
+    """Return the command that runs docker/``path`` in its image."""
+    return "/usr/bin/python3", f"{PROGRAMS_FOLDER}/{path}"
 
 
 def program_text(path: str) -> str:

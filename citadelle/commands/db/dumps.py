@@ -173,14 +173,14 @@ def _check_mask(plan: Plan) -> None:
 
 
 def _write_mask(plan: Plan, accept: str, persons: str) -> None:
-    from citadelle.databases.masking import checks, skeleton
+    from citadelle.databases.masking import checks, migration, skeleton
 
     path = plan.mask.path
     # The columns that this run adds are not accepted, since nobody has read their suggestions.
     mask, accepted = plan.mask, 0
     with Steps().step(f"Masque de {quantity(len(plan.roots), 'table')}"):
         if accept:
-            mask = skeleton.refreshed(mask, plan.tables, only_keep=True)
+            mask = migration.without_wrong_keeps(mask, plan.tables)
             mask, accepted = skeleton.accepted(mask, accept)
         if persons:
             mask = skeleton.with_persons(mask, plan.tables, persons)

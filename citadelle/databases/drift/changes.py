@@ -93,7 +93,7 @@ def compare(
 ) -> list[Drift]:
     """Return the drift, in the order in which it is undone; ``wanted`` are the declared specs."""
     s = topology.settings
-    if not found.applied:  # an earlier release, or a cluster that is being created
+    if not found.applied:  # nothing was applied yet
         return []
     # A database that has vanished is reported by itself.
     applied, declared = (

@@ -100,10 +100,8 @@ class _Progress:
             cluster=stored["cluster"],
             former=stored["former"],
             same=stored["same"],
-            apart=stored.get("apart", False),
         )
         present = [(kind, name) for kind, name in state["present"]]
-        present += [("FOREIGN SERVER", name) for kind, name in present if kind == "SERVER"]  # 1.2.0
         return cls(roles, present, state["notes"], state["rows"], state["failed"])
 
     def stored(self, identity: list[str], unlogged: str) -> KeptLoad:
@@ -116,7 +114,6 @@ class _Progress:
             cluster=dict(self.roles.cluster),
             former=self.roles.former,
             same=self.roles.same,
-            apart=self.roles.apart,
         )
         return KeptLoad(
             roles=roles,
@@ -339,7 +336,7 @@ class LoadJob:
         progress = _Progress.parse(load_state.kept(self.topology, self.leader, self.target.name))
         load_state.take_back(self.topology, self.leader, self.target.name)
         self.notes = progress.notes
-        progress.roles = replace(progress.roles, apart=bool(self.family))  # 1.2.0 did not record it
+        progress.roles = replace(progress.roles, apart=bool(self.family))
         return progress
 
     def _keep(self, progress: _Progress) -> None:

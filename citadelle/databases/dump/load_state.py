@@ -8,9 +8,10 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Sequence
-from typing import NotRequired, TypedDict
+from typing import NotRequired, TypedDict, cast
 
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.deploy.migration import records
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 from citadelle.shared.dumps import LOADER
@@ -65,8 +66,6 @@ class StoredRoles(TypedDict):
     cluster: dict[str, str]
     former: str
     same: bool
-    # Version 1.2.0 did not record this.
-    apart: NotRequired[bool]
 
 
 class KeptLoad(TypedDict, total=False):
@@ -111,8 +110,7 @@ def keep(topology: Topology, leader: str, name: str, command: str, state: KeptLo
 def kept(topology: Topology, leader: str, name: str) -> KeptLoad:
     """Return the state given to :func:`keep`; nothing if no load of this database is kept."""
     answer = run_sql(topology, leader, KEPT.format(kept_name(name)))
-    state: KeptLoad = json.loads(answer.strip() or "{}")
-    return state
+    return cast("KeptLoad", records.kept_load(json.loads(answer.strip() or "{}")))
 
 
 def take_back(topology: Topology, leader: str, name: str) -> None:

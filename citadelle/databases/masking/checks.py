@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import listed
-from citadelle.databases.masking import advice, expressions, joins, skeleton
+from citadelle.databases.masking import expressions, joins, migration, skeleton
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import KINDS, STYLES, WITH_DOMAIN, Action, Rule
 from citadelle.databases.masking.suggestions import schedules, spelled
@@ -21,8 +21,8 @@ KEPT_TABLES = (
 )
 SUBSTITUTE = (
     "substitute est refusée, car elle laisse retrouver de vraies valeurs. Écrivez à sa place les "
-    f"règles suivantes. Le domaine {advice.SHARED_DOMAIN} garde les jointures : si une colonne ne "
-    "se joint à aucune autre, label ou key seul la cache mieux (docs/recette.md)."
+    f"règles suivantes. Le domaine {migration.SHARED_DOMAIN} garde les jointures : si une colonne "
+    "ne se joint à aucune autre, label ou key seul la cache mieux (docs/recette.md)."
 )
 
 
@@ -114,7 +114,7 @@ def _kept_tables(plan: Plan) -> Iterator[str]:
 
 
 def _substitutes(plan: Plan) -> Iterator[str]:
-    if replacements := advice.replacements(plan):
+    if replacements := migration.replacements(plan):
         lines = [f"  {field.name}: {spelled(rule)}" for field, rule in replacements.items()]
         yield "\n".join([SUBSTITUTE, *lines])
 

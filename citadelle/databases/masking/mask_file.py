@@ -13,6 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases.masking import expressions
 from citadelle.databases.masking.rules import STYLES, UNDECIDED, WITH_DOMAIN, WORDS, Action, Rule
 from citadelle.databases.masking.tables import Name, shown
+from citadelle.model.env.migration import kept_files
 from citadelle.model.parsing import spelling, text_files, yaml_files
 
 # This is enough for 300,000 columns.
@@ -27,10 +28,6 @@ KEY = re.compile(r"^[^\S\n]*[\w.]+[^\S\n]*:\s", re.MULTILINE)
 PART = r'"(?:[^"]|"")+"|[^."]+'
 TABLE_NAME = re.compile(rf"(?:({PART})\.)?({PART})")
 PERSONS = "persons_table"
-# The masks that releases 1.5.0 and 1.6.0 wrote have this comment instead of that key.
-STORED_PERSONS = re.compile(
-    r"^#[^\S\n]*table des personnes\s?:(.*)\n?", re.MULTILINE | re.IGNORECASE
-)
 
 
 @dataclass(frozen=True)
@@ -80,9 +77,7 @@ def parse(path: Path, text: str) -> Mask:
         entries, persons = _contents(top) if top else ({}, "")
     except yaml_files.InvalidError as error:
         raise CitadelleError(f"{path}, {error}.") from None
-    if not persons and (stored := STORED_PERSONS.search(text)):
-        persons = stored[1].strip()
-    return Mask(path, text, entries, persons)
+    return Mask(path, text, entries, persons or kept_files.mask_persons(text))
 
 
 def _contents(top: Node) -> tuple[dict[Name, Entry], str]:

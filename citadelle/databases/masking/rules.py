@@ -11,7 +11,7 @@ from citadelle.databases.masking.tables import ARRAY, STRING, Column
 class Action(StrEnum):
     """What a rule does. `TODO` is what a draft says, and stops the dump like a missing rule.
 
-    `SUBSTITUTE` is only read to be refused with the rule that replaces it (advice.py).
+    `SUBSTITUTE` is only read to be refused with the rule that replaces it (migration.py).
     """
 
     KEEP = "keep"

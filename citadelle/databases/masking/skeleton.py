@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from citadelle.base.call_log import ignoring
@@ -77,8 +77,7 @@ def kept_columns(table: Table) -> str:
 
 def with_persons(mask: Mask, tables: Sequence[Table], name: str) -> Mask:
     """Return the mask with a last line that names its table of persons."""
-    rest = mask_file.STORED_PERSONS.sub("", mask.text or HEADER)
-    rest = re.sub(rf"(?m)^{mask_file.PERSONS} *: +[^\s#].*\n?", "", rest).rstrip()
+    rest = re.sub(rf"(?m)^{mask_file.PERSONS} *: +[^\s#].*\n?", "", mask.text or HEADER).rstrip()
     named = mask_file.parse(mask.path, f"{rest}\n\n{mask_file.PERSONS}: {_key(name)}\n")
     if Plan(named, "", tables).persons is None:
         raise CitadelleError(
@@ -88,27 +87,25 @@ def with_persons(mask: Mask, tables: Sequence[Table], name: str) -> Mask:
     return named
 
 
-def refreshed(mask: Mask, tables: Sequence[Table], *, only_keep: bool = False) -> Mask:
-    """Return the mask with the suggestions that follow from its present rules.
+def refreshed(mask: Mask, tables: Sequence[Table]) -> Mask:
+    """Return the mask with the suggestions that follow from its present rules."""
+    lines = mask.text.split("\n")
+    for index, drafted, rule in drafted_lines(mask, tables):
+        lines[index] = drafted["start"] + _suggestion(rule)
+    return _with_text(mask, "\n".join(lines))
 
-    With ``only_keep``, just withdraw each `keep` that an earlier release has suggested wrongly.
-    """
+
+def drafted_lines(
+    mask: Mask, tables: Sequence[Table]
+) -> Iterator[tuple[int, re.Match[str], Rule | None]]:
+    """Yield the index of each undecided line of a draft, its parts, and the rule to suggest."""
     plan = Plan(mask, "", tables)
     suggestions = Suggestions(plan)
     lines = mask.text.split("\n")
     for field in plan.fields.values():
         number = plan.entry(field.table).undecided_lines.get(field.column.name)
-        if not number:
-            continue
-        drafted = DRAFTED.fullmatch(lines[number - 1])
-        if not drafted:
-            continue
-        rule = suggestions.rule(field)
-        if not only_keep:
-            lines[number - 1] = drafted["start"] + _suggestion(rule)
-        elif drafted["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
-            lines[number - 1] = drafted["start"]
-    return _with_text(mask, "\n".join(lines))
+        if number and (drafted := DRAFTED.fullmatch(lines[number - 1])):
+            yield number - 1, drafted, suggestions.rule(field)
 
 
 def _with_text(mask: Mask, text: str) -> Mask:

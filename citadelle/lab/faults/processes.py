@@ -19,11 +19,10 @@ from citadelle.lab.faults.fault import FaultContext
 from citadelle.shared.data_paths import PGDATA
 
 # Basic regular expressions on a process's command line, its arguments separated by blanks.
-# Patroni's script names its interpreter `python`, or `python3` in images up to 1.4.0.
+# Patroni's script names its interpreter `python`, and docker/failover/start `python3`.
 PYTHON = r"^/opt/patroni/bin/python3\? "
 PATRONI = f"{PYTHON}/opt/patroni/bin/patroni "
-# Images up to 1.1.0 name the package "succession".
-FAILOVER_AGENT = rf"{PYTHON}-m \(failover\|succession\)"
+FAILOVER_AGENT = f"{PYTHON}-m failover"
 POSTGRES = r"^\(postgres:\|/usr/lib/postgresql/[0-9]*/bin/postgres \)"
 HAPROXY = "^/usr/sbin/haproxy "
 

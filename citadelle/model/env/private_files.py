@@ -127,8 +127,6 @@ def read_setting(home: Home, name: str) -> str:
 def write(home: Home, path: Path, content: bytes) -> None:
     """Write a secret file (mode 0600), encrypted if the home's secrets are."""
     if ring := keyring.load(home):
-        if path.parent == home.secret_settings:
-            repository.share(home)  # the .gitignore of 1.2.0 does not name this folder
         write_encrypted(ring, path, content)
     else:
         files.replace(path, content, 0o600)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from citadelle.model.topology.layout import Topology
 from citadelle.model.topology.roles import LOGGED, Container, Role
 from citadelle.shared.log_paths import JOURNAL, SPOOL
@@ -17,15 +15,6 @@ def writers(topology: Topology) -> list[Container]:
 def sources(topology: Topology, keeper: str) -> dict[str, str]:
     """Return the containers that a node's keeper reads, each with the program that it runs."""
     return {c.name: LOGGED[c.role] for c in writers(topology) if topology.keeper(c.node) == keeper}
-
-
-def not_created(topology: Topology, states: Mapping[str, str]) -> list[str]:
-    """Return the absent keepers of the machines without PostgreSQL.
-
-    Version 1.1.0 had none, and `up` cannot add them before a maintenance or a takeover has ended.
-    """
-    apart = (c for c in topology.containers if c.role is Role.LOG and c.node not in topology.pg)
-    return [one.name for one in apart if states[one.name] == "absent"]
 
 
 def volumes(topology: Topology) -> list[str]:

@@ -28,7 +28,7 @@ from citadelle.clients.oneoff.disk_volumes import store
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, disk_checks
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology, kept_logs
+from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import node_of, paths
 from citadelle.observe import node_progress
 from citadelle.observe.operations import dr_state
@@ -170,8 +170,7 @@ def _require_healthy(cluster: Cluster, steps: Steps) -> None:
     """Wait for the returning containers; done last so that no exporter delays the switchover."""
     topology = cluster.topology
     names = [name for node in _returning_nodes(topology) for name in topology.services(node)]
-    later = kept_logs.not_created(topology, containers.health(cluster))
-    if late := restart_stopped.unhealthy(cluster, [n for n in names if n not in later], steps):
+    if late := restart_stopped.unhealthy(cluster, names, steps):
         raise CitadelleError("\n".join(["Le centre préféré a repris le primaire.", *late]))
 
 

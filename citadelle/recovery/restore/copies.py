@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import cast
 
 from citadelle.backup import repository
 from citadelle.backup.restore_source import Source
@@ -25,6 +26,7 @@ from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import images
+from citadelle.deploy.migration import records
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
@@ -179,8 +181,7 @@ class Copy:
 
     def plan(self) -> Plan:
         """Return the restore plan stored in the container's label."""
-        plan: Plan = json.loads(self._label("plan"))
-        return plan
+        return cast("Plan", records.restore_plan(json.loads(self._label("plan"))))
 
     def running(self) -> bool:
         """Tell whether its container runs."""

@@ -16,7 +16,6 @@ from citadelle.clients import engine, locks, postgres
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
-from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier
 from citadelle.model.settings import majors
@@ -169,37 +168,20 @@ def drop(cluster: Cluster) -> None:
     replace(copy_of(cluster), exported=True).remove()
 
 
-def needs_password(cluster: Cluster, database: str) -> bool:
-    """Tell whether `restore_table` needs the owner's password, as it did in release 1.5.0."""
-    if cluster.settings.databases[database] == cluster.settings.app_user:
-        return False
-    return not table_role.is_admitted(cluster.topology, Patroni(cluster).require_leader())
-
-
 @contextmanager
-def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tuple[list[str], str]]:
+def _owner_psql(cluster: Cluster, database: str) -> Iterator[tuple[list[str], str]]:
     """Yield a psql command with the owner's rights, and the lines that it reads first."""
     s, topology = cluster.settings, cluster.topology
     leader = Patroni(cluster).require_writable_leader()
     psql = [*postgres.WITH_PASSWORD, *table_load.PSQL]
-    if table_role.is_admitted(topology, leader):
-        owner = s.databases[database]
-        with table_role.created(topology, leader, database, owner) as temporary:
-            first_lines = f"{temporary}\n{table_role.secrets_sql(topology, owner)}"
-            yield table_role.command(topology, leader, database, *psql), first_lines
-        return
-    # A restore must not wait for the `up` that follows an upgrade, so the owner logs in instead.
-    # With an empty password, psql uses the toolbox's pgpass file.
-    psql += show.psql_arguments(topology, "pooled" if s.pooling == "strict" else "rw", database)
-    yield compose.tools_command(cluster, *psql, terminal=False), password
+    owner = s.databases[database]
+    with table_role.created(topology, leader, database, owner) as temporary:
+        first_lines = f"{temporary}\n{table_role.secrets_sql(topology, owner)}"
+        yield table_role.command(topology, leader, database, *psql), first_lines
 
 
-def restore_table(
-    cluster: Cluster, table: str, database: str = "", password: str = ""
-) -> list[str]:
+def restore_table(cluster: Cluster, table: str, database: str = "") -> list[str]:
     """Give the cluster the copy's table, and return the quoted schemas that keep the former one.
-
-    ``password`` is the owner's, if `needs_password` asks for it.
 
     Raises:
         CitadelleError: with the reason, such as a dependant that cannot move; nothing is changed.
@@ -212,7 +194,7 @@ def restore_table(
     source = table_load.Source(copy.name, settings.pg_port, database, owner)
     try:
         surveyed = table_load.survey(source, table)
-        with _owner_psql(cluster, database, password) as (psql, first_lines):
+        with _owner_psql(cluster, database) as (psql, first_lines):
             now = datetime.now(ZoneInfo(settings.time_zone))
             return table_load.replace(source, surveyed, psql, first_lines, now)
     except CitadelleError as error:

@@ -26,7 +26,6 @@ from citadelle.shared.dumps import LOADER
 
 # config/postgresql/pg_hba.conf.j2 admits this role from the loopback only.
 ROLE = f"{LOADER}_table"
-ADMITTED = f"SELECT 1 FROM pg_hba_file_rules WHERE user_name = '{{{ROLE}}}' LIMIT 1;"  # noqa: S608  # ours
 # Ends the role's sessions, then lists the databases in which the application gave it something.
 RELEASE = rf"""
 SELECT count(pg_terminate_backend(pid, 60000)) FROM pg_stat_activity WHERE usename = '{ROLE}' \gset
@@ -38,11 +37,6 @@ SET_CONFIG = r"""
 SELECT set_config({}, convert_from(decode($1, 'hex'), getdatabaseencoding()), false)
 \bind '{}' \g /dev/null
 """
-
-
-def is_admitted(topology: Topology, leader: str) -> bool:
-    """Tell whether pg_hba.conf knows the role, which it does not on a cluster of release 1.5.0."""
-    return bool(run_sql(topology, leader, ADMITTED).strip())
 
 
 @contextmanager

@@ -66,7 +66,7 @@ def verified(suspects: Mapping[str, float]) -> set[str]:
         if backup := BACKUP_FILE.fullmatch(name):
             was_read = backup["label"] not in incomplete and not name.endswith(f"/{MANIFEST}.copy")
         elif HISTORY.fullmatch(file):
-            # Up to release 1.5.0, no check read these files.
+            # A check that has read these files lists the damaged ones, even if there is none.
             was_read = "histories" in checked and name not in checked["histories"]
         else:
             was_read = bool(SEGMENT.fullmatch(file))

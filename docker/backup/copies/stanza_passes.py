@@ -17,13 +17,11 @@ from backup.copies import rclone, rules
 from backup.copies.rules import MANIFEST, info_file, info_files, is_sound_info, stanza_of
 from backup.copies.status import BACKUPS, MOST_NAMES, WAL, Status
 from backup.copies.target import Target
-from backup.repository import file_list, stanzas
+from backup.repository import file_list, migration, stanzas
 from backup.repository.file_list import REPOSITORY
 
 # pgBackRest writes an info file and its .copy within this delay.
 REWRITE_SECONDS = 2
-# Up to release 1.3.0, unfinished uploads were in these folders.
-FORMER_INCOMING = ("archive", "backup")
 
 
 def usable_stanzas() -> list[str]:
@@ -101,7 +99,7 @@ class StanzaCopier:
             # An interruption may have left archive.info alone, and a fetch refuses such a copy.
             changed |= {stanza for stanza in usable if info_file("backup", stanza) not in copied}
             _send_info(target, info, [name for name in outdated if stanza_of(name) in changed])
-            target.purge_incoming(*FORMER_INCOMING)
+            target.purge_incoming(*migration.FORMER_INCOMING)
 
     def copy_backups(self, target: Target) -> None:
         """Send the new backups, then the info files that list them, then remove what expired."""

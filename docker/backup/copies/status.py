@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Any
 
-from backup.repository import stanzas
+from backup.repository import migration, stanzas
 from backup.repository.retention import DAY_SECONDS
 from backup.repository.state_files import replace, stored
 
@@ -26,14 +26,14 @@ class Status:
     """The status of a copy. A worker's ``date`` is the start of its last successful pass."""
 
     def __init__(self, path: Path, workers: Iterable[str]) -> None:
-        """Continue from the stored status; up to release 1.3.0, it had one date for everything."""
+        """Continue from the stored status."""
         before = stored(path)
-        first = {"date": before.get("date", 0), "error": "", "created": time.time()}
+        first = {"error": "", "created": time.time()}
         self._path = path
         self._mutex = threading.Lock()
         self._lock = {name: before[name] for name in ("lock", "days") if name in before}
         self._workers: dict[str, dict[str, Any]] = {
-            name: first | before.get("workers", {}).get(name, {}) for name in workers
+            name: first | migration.worker_status(before, name) for name in workers
         }
 
     def update(self, worker: str, **fields: object) -> None:

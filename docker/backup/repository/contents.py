@@ -495,7 +495,7 @@ def _row(
         "type": backup["type"],
         "start": start,
         "stop": backup["timestamp"]["stop"],
-        # Up to release 1.5.0, the repository's own time was not recorded.
+        # A backup that take.py did not annotate has only the primary's date.
         "taken": int(taken) if taken.isdecimal() else start,
         "reaches": None,
         "set_back": False,

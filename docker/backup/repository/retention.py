@@ -41,7 +41,7 @@ def ages(known: State) -> dict[str, float]:
     return clocks.ages(stanzas.backups(STANZA) / "ages.json", _dates(known))
 
 
-def _older_than_retention(known: State) -> set[str]:
+def older_than_retention(known: State) -> set[str]:
     """Return those that ended more than BACKUP_KEEP ago."""
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(stanzas.CONFIGURATION)
@@ -69,7 +69,7 @@ def _after_owed_archive(known: State) -> set[str]:
     return {name for name, date in _dates(known).items() if date > min(instants)}
 
 
-def _covers(backups: Sequence[BackupRow], old_labels: Collection[str]) -> bool:
+def covers(backups: Sequence[BackupRow], old_labels: Collection[str]) -> bool:
     """Tell whether the first of these backups makes all the earlier ones unnecessary."""
     if not backups:
         return False
@@ -84,7 +84,7 @@ def expired(backups: Sequence[BackupRow], old_labels: Collection[str]) -> int:
     """Return how many of the oldest backups no restore within the retention needs."""
     count = 0
     for index, backup in enumerate(backups):
-        if backup["label"] in old_labels and _covers(backups[index:], old_labels):
+        if backup["label"] in old_labels and covers(backups[index:], old_labels):
             count = index
     return count
 
@@ -98,7 +98,7 @@ def full() -> bool:
 def expire() -> None:
     """Delete what neither BACKUP_KEEP nor an archive needs; the caller holds the write lock."""
     known = state()
-    old_labels = _older_than_retention(known) - _after_owed_archive(known)
+    old_labels = older_than_retention(known) - _after_owed_archive(known)
     count = expired(known["backups"], old_labels)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
@@ -108,12 +108,12 @@ def expire() -> None:
             _mark_expired(name)
     for name in stanzas.expired():
         _erase(name)
-    if not _covers(kept, old_labels):
+    if not covers(kept, old_labels):
         return
     if full() and not old:  # the record would find no room, and nothing is deleted
         return
     oldest = kept[0]
-    _record(known, kept)
+    record(known, kept)
     # Only the stanza that has both old and kept backups is left to pgBackRest. In any other, it
     # would delete the WAL that precedes the first backup.
     if any(backup["stanza"] == oldest["stanza"] for backup in old):
@@ -121,15 +121,6 @@ def expire() -> None:
         labels = stanzas.finished_backups(oldest["stanza"])
         kept_full = [label for label in labels if label >= oldest["label"] and label.endswith("F")]
         run_expire(oldest["stanza"], len(kept_full))
-
-
-def record_earlier_expiry(known: State) -> None:
-    """Record what a release up to 1.4.0 has expired, which the copies would take for lost."""
-    if full() or expiry.read().label:
-        return
-    backups = known["backups"]
-    if _covers(backups, _older_than_retention(known)):
-        _record(known, backups)
 
 
 def _free_space(listed: Sequence[BackupRow], old: Sequence[BackupRow]) -> None:
@@ -145,7 +136,7 @@ def _free_space(listed: Sequence[BackupRow], old: Sequence[BackupRow]) -> None:
         shutil.rmtree(stanzas.ROOT / name, ignore_errors=True)
 
 
-def _record(known: State, kept: Sequence[BackupRow]) -> None:
+def record(known: State, kept: Sequence[BackupRow]) -> None:
     """Record that the backups before these have expired, with the WAL that pgBackRest removes.
 
     For each version of PostgreSQL, that is the WAL before its first kept backup, or all of it if

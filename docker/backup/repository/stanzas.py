@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from citadelle.shared.repository_layout import CONFIG_PATH, REPOSITORY_PATH, ROTATED_PATTERN, STANZA
-from citadelle.shared.repository_records import Plan
 
 ROOT = Path(REPOSITORY_PATH)
 CONFIGURATION = Path(CONFIG_PATH)
@@ -116,11 +115,6 @@ def restore_access(name: str) -> tuple[list[str], str]:
         return command(name), name
     options = (f"--config={CONFIGURATION}", f"--repo1-host-config={configuration(name)}")
     return ["pgbackrest", *options, f"--stanza={STANZA}"], STANZA
-
-
-def of_plan(plan: Plan) -> list[str]:
-    """Return the stanzas that a restore reads, its backup's first; release 1.2.0 named none."""
-    return [*plan.get("stanzas", [STANZA])]
 
 
 def link(name: str) -> None:

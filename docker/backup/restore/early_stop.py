@@ -63,7 +63,7 @@ def _name(branch: Branch, number: int) -> str:
 
 def _arrivals(plan: Plan, branch: Branch) -> Iterator[tuple[int, float]]:
     """Yield the number of each archived segment of the branch, with the date of its file."""
-    for stanza in stanzas.of_plan(plan):
+    for stanza in plan["stanzas"]:
         listing = restore_command.with_retries(partial(_list_archive, stanza), stanza)
         for path, entry in json.loads(listing).items():
             file = PurePath(path).name

@@ -92,7 +92,7 @@ class Restore:
             self.data / "postmaster.pid",
         ):
             path.unlink(missing_ok=True)
-        restore_command.with_retries(self._run_pgbackrest, stanzas.of_plan(self.plan)[0])
+        restore_command.with_retries(self._run_pgbackrest, self.plan["stanzas"][0])
         selection.mark_excluded(self.data, self.plan.get("excluded", ()))
         self._reserve_used_timelines()
         replace(restored_plan, json.dumps(self.plan))
@@ -104,7 +104,7 @@ class Restore:
             (self.data / f"pg_wal/{timeline:08X}.history").touch()
 
     def _run_pgbackrest(self) -> None:
-        stanza, *other_stanzas = stanzas.of_plan(self.plan)
+        stanza, *other_stanzas = self.plan["stanzas"]
         # pgBackRest would look for a later timeline's history in the backup's stanza only.
         timeline = "current" if other_stanzas else self.plan["timeline"]
         command, _ = stanzas.restore_access(stanza)

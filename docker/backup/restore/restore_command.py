@@ -40,14 +40,14 @@ def _answers(stanza: str) -> bool:
 
 
 def _stanzas(folder: Path) -> list[str]:
-    return stanzas.of_plan(json.loads((folder / PLAN).read_bytes()))
+    return list(json.loads((folder / PLAN).read_bytes())["stanzas"])
 
 
 def get(folder: Path, name: str, place: Path) -> int:
     """Get a file from the first stanza that has it; it is only absent if they all say so."""
     worst = ABSENT
     plan = json.loads((folder / PLAN).read_bytes())
-    for stanza in stanzas.of_plan(plan):
+    for stanza in plan["stanzas"]:
         # PostgreSQL does without a history file, unless it has to enter that timeline.
         if f"{stanza}/{name}" in plan.get("damaged", ()):
             continue

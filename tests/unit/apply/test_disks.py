@@ -10,7 +10,6 @@ from citadelle.apply.plan.diff import plan
 from citadelle.apply.record.change import Change
 from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
 from citadelle.deploy import compose, delivery, disk_checks
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
@@ -69,17 +68,3 @@ def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(certified_clus
     ]
     assert not any(action.outage for action in actions)
     assert Change("wal-pg1", "avec les données", "/srv/b") in actions[2].changes
-
-
-def test_images_without_python_are_upgraded_first(certified_cluster, monkeypatch):
-    """An earlier release's images cannot inspect a disk, so the error says to upgrade first."""
-
-    def docker(*argv, **_):
-        assert argv[0] == "run"
-        raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
-
-    monkeypatch.setattr(engine.images, "identifiers", lambda *_: {"citadelle/pod:a": "sha256:1"})
-    monkeypatch.setattr(engine.api, "list_objects", lambda *_: [])
-    monkeypatch.setattr(engine.cli, "docker", docker)
-    with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
-        disk_checks.check(factory.cluster(certified_cluster.home, **DISKS))

@@ -14,6 +14,7 @@ from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.apply.record.change import Change
 from citadelle.base.workspace import Home
+from citadelle.clients import engine
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology.inventory import kind_of
@@ -101,6 +102,28 @@ def test_lowered_on_the_primary_first(certified_cluster):
     found = steps(planned(certified_cluster, PG_MAX_CONNECTIONS="150"))
 
     assert found.index("restart_primary pg1") < found.index("replace pg3")
+
+
+@pytest.mark.parametrize(
+    ("start", "expected"),
+    [
+        ((), ["replace_all cluster"]),
+        (("/usr/local/bin/capture",), ["replace_all cluster"]),
+        (("/usr/bin/tini", "--", "/usr/local/bin/capture"), []),
+    ],
+    ids=["1.0.0", "1.5.0", "1.6.0"],
+)
+def test_release_before_1_6_0_is_upgraded_with_an_outage(certified_cluster, start, expected):
+    """One container shows it, even if a later release has recorded its own version since."""
+    goal = wanted(certified_cluster.home)
+    seen = Model(goal).observe()
+    gateway = engine.Container("pg3-gw", lasting=True, entrypoint=(*start, "/usr/sbin/haproxy"))
+    seen = replace(seen, health=replace(seen.health, inspected={"pg3-gw": gateway}))
+
+    actions = plan(goal, seen)
+
+    assert steps(actions) == expected
+    assert all(one.outage and "antérieure à 1.6.0" in str(one.changes[0]) for one in actions)
 
 
 def test_internal_password_is_an_outage_and_stays_secret(certified_cluster):

@@ -13,6 +13,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.oneoff.disk_volumes import ENGINE
+from citadelle.deploy.migration import mislabelled
 from citadelle.observe.operations import upgrade_state
 from tests.unit.fake_engines import Engines, read, with_machines, write
 
@@ -186,7 +187,7 @@ def stranger(engines, monkeypatch):
 def test_mislabelled_container_is_removed_without_any_volume_or_neighbour(engines, stranger):
     engines.add_volume(SERVER, "data-pg2", ROWS)
 
-    teardown.remove_mislabelled(engines.cluster, Steps())
+    mislabelled.remove(engines.cluster, Steps())
 
     assert [*engines.containers] == [(SERVER, "citadelle-pg2")]
     assert (engines.running(SERVER), engines.files(SERVER)) == ({"pg2"}, {"data-pg2": ROWS})
@@ -203,6 +204,6 @@ def test_container_that_may_belong_to_a_cluster_of_the_same_name_keeps_running(
     for volume in theirs:
         mislabel(engines.volumes, f"citadelle_{volume}")
 
-    teardown.remove_mislabelled(engines.cluster, Steps())
+    mislabelled.remove(engines.cluster, Steps())
 
     assert engines.running(SERVER) == {"pg2", "haproxy1"}

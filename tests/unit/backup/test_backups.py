@@ -19,7 +19,7 @@ from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
-from tests.unit import factory
+from tests.unit import factory, repository_states
 
 TOPOLOGY = factory.topology()
 START = datetime(2026, 12, 17, 1, 0, tzinfo=UTC)
@@ -40,14 +40,20 @@ def backup(stop: float, first: int) -> dict[str, Any]:
         "start": seconds,
         "stop": seconds,
         "error": False,
+        "version": "17",
+        "stanza": "main",
+        "damage": "",
+        "abandoned": False,
+        "reaches": None,
     } | numbers
 
 
 def repository(*rows: dict[str, Any], gaps: int = 0, failed: float = 0) -> Repository:
     """Return a repository with an hour of archives, and optionally a gap after ten minutes."""
     hole = {"last": 12, "next": 15, "missing": 2, "since": at(10).timestamp()}
-    found = {"backups": list(rows), "gaps": [hole] * gaps, "archived": at(60).timestamp()}
-    found |= {"since": None, "drill": None}
+    found = repository_states.state(
+        backups=list(rows), gaps=[hole] * gaps, archived=at(60).timestamp()
+    )
     return repository_.read(found, at(failed).timestamp())
 
 
@@ -78,7 +84,7 @@ def observed(monkeypatch: pytest.MonkeyPatch, own: float, primary: float) -> Rep
     """Observe a repository and a primary with these skews; WAL has followed a failure."""
     now = datetime.now(UTC).timestamp()
     row = backup(1, 10) | {"stop": now + primary - 630}
-    state = {"backups": [row], "gaps": [], "archived": now + own - 330, "clock": now + own}
+    state = repository_states.state(backups=[row], archived=now + own - 330, clock=now + own)
     monkeypatch.setattr(repository_.pgbackrest, "state", lambda *_: state)
     answer = f"{now + primary} {now + primary - 400}\n"
     monkeypatch.setattr(repository_.postgres, "run_sql", lambda *_, **__: answer)

@@ -11,8 +11,10 @@ from invoke import Program
 from citadelle.apply import executor
 from citadelle.apply.record import conflicts
 from citadelle.backup import vault
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import HOME_VARIABLE, Home
 from citadelle.commands import rolling, shared
+from citadelle.deploy.migration import older_images
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, migration
 from citadelle.observe import drift
@@ -30,6 +32,7 @@ def home(tmp_path, monkeypatch):
     home = home_of(FORMAT_7, tmp_path / "site")
     monkeypatch.setenv(HOME_VARIABLE, str(home.path))
     monkeypatch.setattr(conflicts, "refuse_older_tool", lambda _: None)
+    monkeypatch.setattr(older_images, "are_used", lambda _: False)
     return home
 
 
@@ -72,6 +75,25 @@ def test_plan_shows_the_changes_until_they_are_applied(home, plan):
 def test_command_that_holds_the_files_converts_them(home, command, converts):
     with shared.cluster_lock(command):
         assert migration.is_needed(home) is not converts
+
+
+@pytest.mark.parametrize("command", ["switchover", "db.add", "restore", "machines.resume"])
+def test_older_cluster_refuses_a_change_and_keeps_the_folder_of_its_release(
+    home, monkeypatch, command
+):
+    monkeypatch.setattr(older_images, "are_used", lambda _: True)
+
+    with pytest.raises(CitadelleError, match="invoke certs up"), shared.cluster_lock(command):
+        pass
+    assert migration.is_needed(home)
+
+
+@pytest.mark.parametrize("command", ["up", "down", "destroy", "start", "failover", "certs"])
+def test_older_cluster_accepts_its_upgrade_and_what_ends_an_outage(home, monkeypatch, command):
+    monkeypatch.setattr(older_images, "are_used", lambda _: True)
+
+    with shared.cluster_lock(command):
+        assert home.env_file.exists()
 
 
 def test_changes_are_printed_once(home):

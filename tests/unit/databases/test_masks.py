@@ -30,14 +30,14 @@ def parse(text):
 
 
 @pytest.mark.parametrize("line", ["persons_table: b", "# Table des personnes : b"])
-def test_the_table_of_persons_is_a_key_that_replaces_the_stored_one(line):
+def test_the_table_of_persons_is_a_key_that_overrides_the_stored_one(line):
     """Releases 1.5.0 and 1.6.0 stored it in a comment, and the search for identities uses it."""
     tables = [replace(TABLES[0], constraints=(Constraint("a_pkey", "primary", ("id",)),))]
     stored = parse(f"{line}\n{TEXT}")
     changed = skeleton.with_persons(stored, tables, "a")
 
     assert (stored.persons, changed.persons) == ("b", "a")
-    assert changed.text == f"{TEXT}\n\npersons_table: a\n"
+    assert changed.text.endswith(f"{TEXT}\n\npersons_table: a\n")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

@@ -1,5 +1,6 @@
 """Test that a recovery says when it could not make a check, since silence would reassure."""
 
+import time
 from unittest.mock import Mock
 
 import pytest
@@ -100,7 +101,7 @@ def test_replay_warns_only_if_the_end_of_the_archive_is_unknown(
 def test_backup_list_says_that_a_silent_primary_was_not_checked(
     certified_cluster, monkeypatch, capsys
 ):
-    monkeypatch.setattr(pgbackrest, "state", lambda *_: {})
+    monkeypatch.setattr(pgbackrest, "state", lambda *_: {"clock": time.time()})
     monkeypatch.setattr(repository, "read", lambda *_: repository.Repository((), (), None))
     monkeypatch.setattr(postgres, "run_sql", silent)
 

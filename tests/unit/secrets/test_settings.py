@@ -35,10 +35,7 @@ def setting_value(home):
 def test_it_reaches_a_colleague_by_git_without_being_in_clear(
     encrypted_cluster, bob, tmp_path, monkeypatch
 ):
-    """The site's .gitignore was written by 1.2.0, which did not know that folder."""
     home = encrypted_cluster.home
-    ignored = home.path / ".gitignore"
-    ignored.write_text(ignored.read_text().replace("!/build/reglages/", "# "))
     declare(encrypted_cluster)
     team.publish(home, tmp_path / "origin")
     bob.acts(monkeypatch)

@@ -1,6 +1,7 @@
 """Convert a site's folder from an earlier format: in memory by `read`, on disk by `write`.
 
-No other code knows those formats. `steps.STEPS` lists what a conversion does.
+No other code knows those formats. `steps.STEPS` lists what a conversion does, and
+`kept_files` reads the files that it does not rewrite.
 """
 
 from citadelle.model.env.migration.folder import Folder, Note, describe

@@ -24,6 +24,7 @@ from citadelle.model.env import (
     env_secrets,
     generation,
     keyring,
+    repository,
 )
 from citadelle.model.env.keyring import Keyring
 from citadelle.model.env.migration import reading
@@ -57,6 +58,8 @@ def write(home: Home) -> Path:
         _replace(former / path.name, path.read_bytes(), 0o600)
     notes = json.dumps([asdict(note) for note in folder.notes], ensure_ascii=False, indent=1)
     _replace(home.conversion, notes.encode(), 0o644)
+    if repository.is_shared(home):
+        repository.share(home)  # an earlier .gitignore does not name all the files that git shares
     for path, text in texts.items():
         mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
         _replace(path.resolve(), text.encode(), mode)

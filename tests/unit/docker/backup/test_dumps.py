@@ -21,6 +21,7 @@ from backup.restore.replay import RestoreError
 from citadelle.backup import dump_archives, repository
 from citadelle.base.progress import console
 from citadelle.shared.dumps import AGE_HEADER
+from tests.unit import repository_states
 from tests.unit.factory import CLUSTER
 
 PARIS = ZoneInfo("Europe/Paris")
@@ -107,7 +108,7 @@ def archive_values(database="dpi", key="period"):
 
 def repository_state():
     """Return the repository's state as the operator's commands read it."""
-    return repository.read({"backups": [], "gaps": [], "archived": None} | collector.report())
+    return repository.read(repository_states.state() | collector.report())
 
 
 def alerts():

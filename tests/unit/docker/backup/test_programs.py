@@ -50,7 +50,9 @@ def test_failure_is_never_the_end_of_the_wal(tmp_path, monkeypatch, answers, cod
     monkeypatch.setattr(restore_command, "time", Mock(monotonic=count(1, 5).__next__))
     monkeypatch.setattr(restore_command.stanzas, "command", lambda _: ["false"])
     monkeypatch.setattr(restore_command, "_answers", lambda _: answers)
-    (tmp_path / "plan.json").write_text(json.dumps({"consistent": 1, "last": 5}))
+    (tmp_path / "plan.json").write_text(
+        json.dumps({"stanzas": ["main"], "consistent": 1, "last": 5})
+    )
 
     assert restore_command.main(tmp_path, wal_index.name(2, 5), tmp_path / "x") == code
     assert {path.name for path in tmp_path.iterdir()} == {"plan.json", mark}

@@ -1,18 +1,17 @@
-"""Say which rule to write instead of `substitute`, so that every join that worked still does.
-
-`substitute` gave equal values one pseudonym in all columns. The catalog does not say which of them
-were joined, so all those that may be keys share one domain.
-"""
+"""Correct what earlier releases wrote in a mask, which takes the catalog of its database."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
-from citadelle.databases.masking import joins, suggestions
+from citadelle.databases.masking import joins, skeleton, suggestions
+from citadelle.databases.masking.mask_file import Mask
 from citadelle.databases.masking.persons import Persons
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import Action, Rule
 from citadelle.databases.masking.suggestions import by_name, matches
+from citadelle.databases.masking.tables import Table
 
 SHARED_DOMAIN = "commun"
 # In the shared domain, a serial number would decode these columns.
@@ -22,8 +21,22 @@ QUANTITY = (
 )
 
 
+def without_wrong_keeps(mask: Mask, tables: Sequence[Table]) -> Mask:
+    """Withdraw each suggestion of `keep` that this release would not make."""
+    lines = mask.text.split("\n")
+    for index, drafted, rule in skeleton.drafted_lines(mask, tables):
+        if drafted["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
+            lines[index] = drafted["start"]
+    # Only comments change, so the entries stay as they are.
+    return replace(mask, text="\n".join(lines))
+
+
 def replacements(plan: Plan) -> dict[Field, Rule]:
-    """Return the rule to write for each column that has `substitute`."""
+    """Return the rule to write for each column that has `substitute`, so that its joins still work.
+
+    `substitute` gave equal values one pseudonym in all columns. The catalog does not say which of
+    them were joined, so all those that may be keys share one domain.
+    """
     fields = [field for field in plan.remaining() if field.rule.action is Action.SUBSTITUTE]
     if not fields:
         return {}

@@ -173,7 +173,7 @@ def busy(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["cluster"])
 def compat(session: nox.Session) -> None:
-    """Mise à niveau : un cluster de chaque version publiée passe à ce commit."""
+    """Mise à niveau : deux clusters passent à ce commit, et chaque ancien format s'ouvre."""
     _layer(session, "compat")
 
 

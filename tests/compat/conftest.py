@@ -1,5 +1,6 @@
-"""Clusters made by the code of earlier releases, taken from git."""
+"""Clusters made by the code of earlier releases, and the image in which samples are made."""
 
+import os
 import shutil
 import subprocess
 from dataclasses import dataclass
@@ -9,8 +10,9 @@ import pytest
 from dotenv import dotenv_values
 
 from citadelle.base.workspace import ROOT, Home
+from citadelle.deploy.images import image_build
 from citadelle.lab import sandbox
-from tests import team
+from tests.compat import _releases
 from tests.operator import change_env, environment
 
 PURPOSE = "compat"
@@ -56,11 +58,7 @@ def new():
 @pytest.fixture(scope="module")
 def described(request, new):
     """Return a checkout of the module's ``RELEASE``, once it has written its configuration."""
-    path = ROOT / "build" / "releases" / request.module.RELEASE
-    path.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", path.name])
-    subprocess.run(["tar", "-x", "-C", path], input=archive, check=True)
-    release = Checkout(path, new.home)
+    release = Checkout(_releases.extracted(request.module.RELEASE), new.home)
     release.invoke("env")
     values = sandbox.overrides(PURPOSE)
     # Format 1 has a variable for each node's port: HAPROXY2_RW_PUBLISHED_PORT.
@@ -79,9 +77,8 @@ def old(described):
     return described
 
 
-@pytest.fixture(scope="module")
-def reader(tmp_path_factory):
-    """The person whose key opens the archives and the dumps."""
-    alice = team.with_age_key(tmp_path_factory.mktemp("keys"), "alice")
-    alice.file.chmod(0o600)
-    return alice
+@pytest.fixture(scope="session")
+def mask_image():
+    """Return the image that CITADELLE_PG_IMAGE names, or else build it; no cluster starts."""
+    given = os.environ.get("CITADELLE_PG_IMAGE")
+    return given or image_build.provide(sandbox.prepare("samples"), "mask")

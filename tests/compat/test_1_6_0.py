@@ -19,9 +19,12 @@ from citadelle.observe import alerts
 from tests.compat import _strings
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._former import assert_release_is_refused
+from tests.compat._releases import COMMITS
 from tests.operator import change_env
+from tests.resilience._clients import served
 
-RELEASE, VERSION = "91f51f08", "1.6.0"
+VERSION = "1.6.0"
+RELEASE = COMMITS[VERSION]
 NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
 FILE = """
 databases:
@@ -95,7 +98,8 @@ def before(old, new, tmp_path_factory):
     found.ages = counted_ages(home)
     found.counted_at = time.monotonic()
     found.last_scrape = time.time()
-    found.said = new.invoke("certs", "up")
+    with served(Cluster.load(home)) as found.loads:
+        found.said = new.invoke("certs", "up")
     return found
 
 
@@ -116,6 +120,11 @@ def test_no_outage_and_nothing_left(new, before):
     assert (plan["actions"], plan["drift"]) == ([], [])
     assert before.secrets.items() <= secrets(new.home).items()
     assert json.loads(new.invoke("status", "--json"))["healthy"]
+
+
+def test_images_are_replaced_without_an_error_for_pooled_clients(before):
+    assert "Bascule par Patroni" in before.said
+    assert [load.result.errors for load in before.loads] == [(), ()]
 
 
 @pytest.mark.parametrize("node", MONITORS)
@@ -160,3 +169,14 @@ def test_backup_still_restores(new, before):
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     assert_release_is_refused(old)
+
+
+def test_cluster_returns_to_an_instant_before_the_upgrade(new, before):
+    """The restored data have the release's internal objects, which are brought up to date."""
+    sql(new.home, "DELETE FROM patients")
+
+    new.invoke("restore", "--to", before.moment, "--confirm", Cluster.load(new.home).name)
+
+    assert sql(new.home, READ) == before.rows
+    plan = json.loads(new.invoke("plan", "--json"))
+    assert (plan["actions"], plan["drift"]) == ([], [])

@@ -1,5 +1,6 @@
 """Test the upgrade from c34f391: no machines.yml, backups or monitoring, and other networks."""
 
+import json
 import shutil
 from types import SimpleNamespace
 
@@ -9,9 +10,11 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
+from tests.compat._releases import COMMITS
 from tests.compat.conftest import PURPOSE
+from tests.operator import started
 
-RELEASE = "c34f391"
+RELEASE = COMMITS["format-1"]
 
 pytestmark = pytest.mark.disruptive
 
@@ -42,16 +45,31 @@ def test_down_stops_it_and_the_release_starts_it_again(old, new, before):
 
 @pytest.fixture(scope="module")
 def upgraded(new, before):
-    """Upgrade the running cluster, and return the output of `invoke certs up`."""
+    """Upgrade the running cluster; the first `up` is killed once it has stopped the cluster."""
     # The default port of the monitoring page may be that of the user's own cluster.
     port = sandbox.overrides(PURPOSE)["WATCH_PUBLISHED_PORTS"]
     with new.home.env_file.open("a") as file:
         file.write(f"WATCH_PUBLISHED_PORTS={port}\n")
-    return new.invoke("certs", "up")
+    new.invoke("certs")
+    said = SimpleNamespace(plan=new.invoke("plan", "--json"))
+    said.switchover = new.invoke("switchover", code=2)
+    with started(new.home, "up") as up:
+        up.until("✔ Arrêt du cluster")
+    said.first, said.second = up.said, new.invoke("up")
+    return said
 
 
-def test_outage_is_announced_first(upgraded):
-    assert upgraded.index("Coupure du service") < upgraded.index("Arrêt du cluster")
+def test_one_outage_is_planned_and_announced_first(upgraded):
+    outages = [action for action in json.loads(upgraded.plan)["actions"] if action["outage"]]
+
+    assert [action["kind"] for action in outages] == ["replace_all"]
+    assert outages[0]["changes"][0]["old"] == "antérieure à 1.6.0"
+    assert upgraded.first.index("Coupure du service") < upgraded.first.index("Arrêt du cluster")
+    assert "Arrêt du cluster" not in upgraded.second
+
+
+def test_other_changes_wait_for_the_upgrade(upgraded):
+    assert "date d'avant la version 1.6.0" in upgraded.switchover
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])

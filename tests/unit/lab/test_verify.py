@@ -481,8 +481,8 @@ def test_deleted_helper_selects_the_modules_that_still_import_it():
     del sources.digests["tests/site/_loops.py"]
 
     assert (
-        "tests/compat/test_format3.py"
-        in changes.concerned(["tests/site/_loops.py"], sources)["compat"]
+        "tests/compat/test_repositories.py"
+        in changes.concerned(["tests/backup/_losses.py"], sources)["compat"]
     )
 
 
@@ -577,7 +577,7 @@ def test_plugin_orders_and_records_modules(tmp_path):
         ("tests/site/_dns_servers.py", {"site"}),
         ("tests/etcd/test_login.py", {"etcd", "lifecycle", "machines", "airgap", "engine"}),
         ("tests/databases/_transfers.sql", {"databases"}),
-        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "airgap"}),
+        ("tests/site/_loops.py", {"site", "life", "chaos", "airgap"}),
         ("tests/conftest.py", {*stages.STAGES}),
         ("docker/Dockerfile", {*stages.STAGES}),
         (".env.example", {*stages.STAGES}),

@@ -142,7 +142,7 @@ def test_returning_nodes_admit_nobody_whose_access_was_withdrawn(jobs):
     assert {"haproxy1 ro", "pgbouncer1 pooled"} <= jobs.ways_in("open")
     assert any("pas à jour : pg2" in warning for warning in jobs.status()["warnings"])
 
-    jobs.run("up", "--yes")
+    jobs.run("up")
 
     jobs.assert_level()
     assert not jobs.ways_in("moved")

@@ -37,7 +37,7 @@ def test_ordinary_jobs_with_a_server_off(lab, jobs, server):
         assert jobs.status()["absent_nodes"] == sorted(jobs.absent)
     assert not jobs.ways_in(name)
 
-    jobs.run("up", "--yes")
+    jobs.run("up")
 
     jobs.assert_level()
     assert jobs.values("TABLE public.kept", name) == {"1"}

@@ -28,7 +28,7 @@ def added(cluster: Cluster, plan: Plan) -> Plan:
     carriers = _carriers(plan)
     if not (leader and carriers):
         return plan
-    found = _losses(cluster, leader)
+    found = _losses(cluster, plan, leader)
     if not found:
         return plan
     described = losses.describe(found)
@@ -51,12 +51,12 @@ def _carriers(plan: Plan) -> list[Action]:
     return [one for one in plan.of(Kind.RELOAD) if FILES.intersection(one.files)]
 
 
-def _losses(cluster: Cluster, leader: str) -> list[Loss]:
+def _losses(cluster: Cluster, plan: Plan, leader: str) -> list[Loss]:
     topology = cluster.topology
     observed = declared.observe(topology, leader)
     primary = Snapshot.parse(run_sql(topology, leader, sessions.SNAPSHOT))
     kinds = access_rules.FILES
-    old = _rules(topology, *(access_rules.delivered(cluster, kind) for kind in kinds))
+    old = _rules(topology, *(_accepted_rules(cluster, plan, kind) for kind in kinds))
     new = _rules(topology, *(access_rules.wanted(cluster, topology.of(kind)[0]) for kind in kinds))
     accounts = {
         name: rights
@@ -73,6 +73,19 @@ def _losses(cluster: Cluster, leader: str) -> list[Loss]:
         [*_direct_sessions(topology), *_pooled_sessions(topology)],
     )
     return list(comparison.losses())
+
+
+def _accepted_rules(cluster: Cluster, plan: Plan, kind: str) -> str:
+    """Return the newest rules that a node of this kind has.
+
+    A node that returns from an absence has older ones, whose restriction was already accepted.
+    """
+    path = access_rules.FILES[kind]
+    for node in cluster.topology.of(kind):
+        delivered = plan.observed.files.get(node, {}).get(path)
+        if delivered and delivered.sha256 == plan.desired.files[node][path]:
+            return access_rules.wanted(cluster, node)
+    return access_rules.delivered(cluster, kind)
 
 
 def _rules(topology: Topology, server: str, pooler: str) -> Rules:

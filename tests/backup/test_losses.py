@@ -12,23 +12,20 @@ import time
 import pytest
 
 from citadelle.backup import backups, repository
-from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Tmpfs
-from citadelle.deploy.images.image_build import BUILD_SECONDS
 from citadelle.model.topology.roles import UID, Role
 from tests import standalone
 from tests.backup import _local_repository
-from tests.backup._losses import BACKUPS, COPY, DAY, HOUR, SEGMENTS, History
+from tests.backup._losses import BACKUPS, COPY, DAY, HOUR, SEGMENTS, History, built_image
 from tests.unit.factory import CLUSTER
 
-SEEDS = os.environ.get("CITADELLE_LOSS_SEEDS", "1 2").split()
+
+def variant(*values):
+    return pytest.param(*values, marks=pytest.mark.variant)
+
+
+SEEDS = os.environ.get("CITADELLE_LOSS_SEEDS", "").split() or ["1", variant("2")]
 ROUNDS = 5
-RECIPE = """
-FROM {}
-USER root
-RUN apt-get update && apt-get install -y rclone libfaketime
-USER postgres
-"""
 HISTORIES = "archive/main/*/*.history"
 EVERYTHING = f"{SEGMENTS} {BACKUPS}/backup.manifest"
 # truncate(1) empties a file, cuts it between two encrypted blocks, or cuts it inside one.
@@ -37,11 +34,8 @@ SIZES = ("0", "32", "-16", "-5")
 
 @pytest.fixture(scope="module")
 def image(request):
-    """PostgreSQL's image, with the rclone of the copies and a library that shifts the clock."""
-    name, recipe = "citadelle-losses:test", RECIPE.format(standalone.pg_image(request))
-    engine.cli.docker("build", f"--tag={name}", "-", stdin=recipe.encode(), seconds=BUILD_SECONDS)
-    yield name
-    engine.images.remove(name)
+    with built_image(standalone.pg_image(request), "citadelle-losses:test") as name:
+        yield name
 
 
 @pytest.fixture
@@ -71,7 +65,7 @@ LOSSES = {
 }
 
 
-@pytest.mark.parametrize("name", LOSSES)
+@pytest.mark.parametrize("name", [variant(one) if one == "all WAL" else one for one in LOSSES])
 def test_loss_is_reported_and_repaired_after_the_next_backup(history, name):
     damage, left, is_due = LOSSES[name]
     copied = {*history.copied(f"{SEGMENTS} {BACKUPS}/backup.manifest")}
@@ -109,7 +103,7 @@ def test_loss_that_nobody_repairs_leaves_the_copy_when_it_would_have_expired(his
 def test_what_an_earlier_release_expired_leaves_the_copy(history):
     history.server.pgbackrest("--repo1-retention-full=1 expire")
 
-    history.python("retention.DAY_SECONDS = 0; retention.record_earlier_expiry(contents.state())")
+    history.python("retention.DAY_SECONDS = 0; migration.record_expiry(contents.state())")
     history.copy()
 
     everything = f"archive/main/*/*/* {BACKUPS}/backup.manifest"
@@ -148,7 +142,7 @@ def test_clock_ahead_expires_nothing_before_the_retention_has_passed(history, pr
 
     history.take("full")
     history.run_for(hours=23)
-    history.python("retention.expire(); retention.record_earlier_expiry(contents.state())")
+    history.python("retention.expire(); migration.record_expiry(contents.state())")
     history.copy()
 
     assert {*before} <= {*history.files(EVERYTHING)} & {*history.copied(EVERYTHING)}
@@ -180,7 +174,7 @@ def test_wrong_clock_of_the_repository_repeats_no_backup_and_hides_no_instant(hi
 
 
 @pytest.mark.parametrize(
-    ("ahead", "kind"), [(2 * HOUR, "full"), (400 * DAY, "diff"), (-2 * HOUR, "full")]
+    ("ahead", "kind"), [variant(2 * HOUR, "full"), (400 * DAY, "diff"), (-2 * HOUR, "full")]
 )
 def test_backup_under_a_wrong_clock_of_the_primary_prevents_no_other(history, ahead, kind):
     history.set_clocks(primary=ahead)
@@ -244,7 +238,7 @@ def test_full_backup_that_lost_its_manifest_is_not_resumed(history):
     history.require_restores(history.instants[-2:])
 
 
-@pytest.mark.parametrize("size", SIZES[:3])
+@pytest.mark.parametrize("size", [SIZES[0], SIZES[1], variant(SIZES[2])])
 def test_truncated_history_file_is_reported_and_repaired(history, size):
     """Until then, a backup of that timeline still restores, but no earlier one enters it."""
     history.change_timeline()

@@ -12,13 +12,13 @@ from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.clients import locks
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, slots
-from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import loader
 from citadelle.databases.state import DATABASE, ROLE, SLOT
 from citadelle.model.catalog import GROUP_PROFILES, Database, Profile
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.topology import Topology
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 
 # The owners are recorded first: once the database is undeclared and dropped, nothing names them.
 MARKER_TABLE = """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta
 from functools import cache
@@ -14,9 +14,11 @@ from zoneinfo import ZoneInfo
 
 from citadelle.base.workspace import ROOT
 from citadelle.model.catalog import DBA, GROUP_PROFILES, Database, Profile, Role, refusal
+from citadelle.model.parsing.quoting import identifier
 from citadelle.model.settings import Settings, tuning
 from citadelle.model.topology import Topology
 from citadelle.model.validation import catalog_rules
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 
 DATABASE, ROLE, SLOT = "base", "rôle", "slot"
 Key = tuple[str, str]
@@ -33,7 +35,7 @@ FIXED = ("encoding", "locale", "lc_collate", "lc_ctype", "owner")
 # in a later major version, whose backups these images cannot open.
 NO_TIMELINE = -1
 # Prints one line, or two once citadelle.declared is there.
-QUERY = r"""
+QUERY = rf"""
 SELECT json_build_object(
   'databases', (SELECT json_object_agg(datname, json_build_object('oid', oid::int8,
       'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate),
@@ -47,14 +49,19 @@ SELECT json_build_object(
     FROM pg_roles WHERE NOT rolinherit
     UNION ALL SELECT json_build_array(pg_get_userbyid(member), pg_get_userbyid(roleid),
       bool_or(inherit_option)) FROM pg_auth_members GROUP BY member, roleid),
+  'dump_members', ARRAY(SELECT json_build_array(pg_get_userbyid(roleid), pg_get_userbyid(member),
+      ARRAY(SELECT datname FROM pg_database d
+        WHERE EXISTS (SELECT FROM pg_shdepend WHERE refobjid = roleid AND dbid = d.oid)))
+    FROM pg_auth_members WHERE shobj_description(roleid, 'pg_authid') = '{DUMP_ROLE_COMMENT}'
+    GROUP BY roleid, member),
   'slots', (SELECT coalesce(json_object_agg(slot_name, json_build_object('database', database,
-      'plugin', plugin, 'failover', failover, 'lost', invalidation_reason IS NOT NULL)), '{}')
+      'plugin', plugin, 'failover', failover, 'lost', invalidation_reason IS NOT NULL)), '{{}}')
     FROM pg_replication_slots WHERE slot_type = 'logical'),
   'logical', current_setting('wal_level') = 'logical'
     AND EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync'));
 SELECT $$SELECT jsonb_agg(jsonb_build_array(kind, name, spec)) FROM citadelle.declared$$
 WHERE to_regclass('citadelle.declared') IS NOT NULL \gexec
-"""
+"""  # noqa: S608  # a constant
 
 
 @dataclass(frozen=True)
@@ -69,6 +76,8 @@ class State:
     applied: Mapping[Key, Spec] = field(default_factory=dict)
     # Whether a role inherits from a group; with an empty group, from those that it will be given.
     inheritance: Mapping[tuple[str, str], bool] = field(default_factory=dict)
+    # Each is a role that came with a dump, one of its members, and the databases that use the role.
+    dump_members: Sequence[tuple[str, str, Sequence[str]]] = ()
 
     @classmethod
     def parse(cls, output: str) -> State:
@@ -342,6 +351,7 @@ def over_limit(s: Settings, state: State) -> Iterator[str]:
 def conflicts(s: Settings, state: State) -> Iterator[str]:
     """Yield the declarations that cannot be applied, given the objects that exist."""
     yield from over_limit(s, state)
+    yield from _passed_on(s, state)
     for role in s.catalog.roles:
         # A role that became a superuser after its declaration is drift.
         if state.roles.get(role.name) and (ROLE, role.name) not in state.applied:
@@ -364,6 +374,52 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
                     f"un slot {slot.name} existe, d'une autre base, d'un autre plugin ou sans "
                     f"failover : « invoke db.slot {slot.name} --drop », ou un autre nom",
                 )
+
+
+def _passed_on(s: Settings, state: State) -> Iterator[str]:
+    """Yield a refusal for each role of a dump that would open another database to its member.
+
+    A load makes the database's owner a member of such a role, so that it can use the role's tables.
+    """
+    roles = s.catalog.roles_by_name
+    for name, member_name, used_in in state.dump_members:
+        if name not in roles or member_name not in roles:
+            continue
+        role = roles[name]
+        member = roles[member_name]
+        wanted = _role_spec(s, member, state)["member_of"]
+        recorded = state.applied.get((ROLE, member_name), {}).get("member_of", ())
+        if name in wanted or name in recorded:
+            continue
+        owned = {one.name for one in s.catalog.databases if one.owner == member_name}
+        opened = s.catalog.databases_by_name if s.catalog.is_dba(role) else s.catalog.profiles(role)
+        others = sorted(opened.keys() - owned)
+        homes = sorted(owned.intersection(used_in))
+        # A membership that a DBA has granted since the role's declaration is drift.
+        if not others or not (homes or _gains_rights(s, role, state)):
+            continue
+        quoted, owner = identifier(name), identifier(member_name)
+        remedy = f"REVOKE {quoted} FROM {owner};"
+        if homes:
+            remedy = f"REASSIGN OWNED BY {quoted} TO {owner}; {remedy}"
+        yield refusal(
+            role.line,
+            f"« {name} » est venu avec un dump, et « {member_name} » hériterait de ses droits sur "
+            f"{', '.join(others)}. Prenez un autre nom, ou tapez par « invoke psql », dans "
+            f"{', '.join(homes) or 'postgres'} : {remedy}",
+        )
+
+
+def _gains_rights(s: Settings, role: Role, state: State) -> bool:
+    """Tell whether a role or one of its groups is about to get a database or another group."""
+    for one in (role, *s.catalog.groups_of(role)):
+        recorded = state.applied.get((ROLE, one.name), {}).get("member_of", ())
+        if set(_role_spec(s, one, state)["member_of"]).difference(recorded):
+            return True
+        owned = (base for base in s.catalog.databases if base.owner == one.name)
+        if any((DATABASE, base.name) not in state.applied for base in owned):
+            return True
+    return False
 
 
 def startup_blockers(s: Settings, state: State) -> Iterator[str]:

@@ -11,9 +11,9 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import drift
-from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Effect, Repair
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 from tests.operator import invoke
 
 FILE = """

@@ -185,6 +185,14 @@ def test_a_killed_load_is_cleared_by_the_next(arena, dumps, tmp_path):
     assert state(arena) == before
 
 
+def test_a_role_of_a_dump_is_not_given_another_database(arena, dumps):
+    """The owner of the loaded database would inherit that one too."""
+    succeed(arena, "db.load", str(dumps / "custom"))
+
+    assert "hériterait" in refused(arena, "db.add", "paie", "--owner", CHIEF)
+    succeed(arena, "db.drop", "ailleurs", "--yes")
+
+
 def test_a_clone_and_its_source_share_no_account(arena, dumps):
     """The source's session goes on, and the clone outlives the source."""
     source = succeed(arena, "db.load", str(dumps / "custom"))

@@ -8,7 +8,6 @@ from datetime import datetime
 
 from citadelle.databases.drift import internal
 from citadelle.databases.drift.live import (
-    DUMP_ROLE_COMMENT,
     LAST_EXPIRY,
     YES,
     Fact,
@@ -30,6 +29,7 @@ from citadelle.model.catalog.secret_settings import MASK
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 
 PRIVILEGES = {
     Profile.CONNECT: ("CONNECT", "TEMPORARY"),

@@ -13,10 +13,9 @@ from typing import NamedTuple
 
 from citadelle.model.parsing.quoting import LISTS, format_list, parse_list
 from citadelle.model.topology.credentials import REFUSED_GROUP
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 
 YES, GRANTABLE, EMPTY = "oui", "oui, WITH GRANT OPTION", "''"
-# The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
-DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 
 
 class Topic(StrEnum):

@@ -23,7 +23,6 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts, role_settings
-from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import obstacles, player, recognise
 from citadelle.databases.dump.dump_text import Rows
 from citadelle.databases.dump.obstacles import Failure
@@ -32,7 +31,7 @@ from citadelle.databases.dump.statement import Statement
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
-from citadelle.shared.dumps import LOADER, REPLACED
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT, LOADER, REPLACED
 
 # This group lets owners create objects, as OWNER TO requires; the dump's own grants come last.
 CREATORS = "citadelle_load_owners"

@@ -4,7 +4,8 @@ import pytest
 
 from citadelle.databases import state
 from citadelle.databases.drift.expected import Expected
-from citadelle.databases.drift.live import DUMP_ROLE_COMMENT, YES, Fact, Live, Topic
+from citadelle.databases.drift.live import YES, Fact, Live, Topic
+from citadelle.shared.dumps import DUMP_ROLE_COMMENT
 from tests.unit import factory
 
 

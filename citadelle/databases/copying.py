@@ -28,7 +28,7 @@ from citadelle.databases.dump.statement import Statement
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier, literal
-from citadelle.shared.dumps import LOADER
+from citadelle.shared.dumps import CONTEXT_DEPENDENT, LOADER
 
 # pg_cron exists in one database only, and a copy must not follow another server.
 OPTIONS = ("--create", "--exclude-extension=pg_cron", "--no-subscriptions")
@@ -39,11 +39,10 @@ SELECT DISTINCT format(CASE deptype WHEN 'o' THEN 'ALTER LARGE OBJECT 0 OWNER TO
 FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
 WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
 """
-# A CHECK that reads the clock, a setting or a table may refuse rows that it once accepted, and
-# pg_dump would lose their whole table. This writes the SQL that drops such constraints before the
-# rows, then, after an empty statement, the SQL that adds them back and validates them. PostgreSQL
-# cannot validate a domain that a table holds inside another type, so those stay.
-CHECKS = r"""
+# This writes the SQL that drops the context-dependent constraints before the rows, then, after an
+# empty statement, the SQL that adds them back and validates them. PostgreSQL cannot validate a
+# domain that a table holds inside another type, so those stay.
+CHECKS = f"""
 WITH RECURSIVE holding (domain, type, nested) AS (
   SELECT oid, oid, false FROM pg_type WHERE typtype = 'd' AND oid >= 16384
   UNION SELECT domain, coalesce(t.oid, o.reltype), nested OR t.typtype IS DISTINCT FROM 'd'
@@ -67,10 +66,7 @@ WITH RECURSIVE holding (domain, type, nested) AS (
       AND (classid, objid) IN ((r.tableoid, r.oid), (t.tableoid, t.oid)))
     AND contypid NOT IN (SELECT domain FROM holding JOIN pg_attribute ON atttypid = type
       JOIN pg_class o ON o.oid = attrelid WHERE nested AND o.relkind IN ('r', 'p', 'm', 'i'))
-    AND (conbin::text ~ 'SQLVALUEFUNCTION|COERCEVIAIO' OR EXISTS (
-      SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called
-      JOIN pg_proc p ON p.oid = called[1]::oid JOIN pg_language l ON l.oid = prolang
-      WHERE provolatile <> 'i' OR lanname NOT IN ('internal', 'c'))))
+    AND {CONTEXT_DEPENDENT})
 SELECT statement FROM (
   SELECT 0, 0, format('SET client_encoding = %L;', getdatabaseencoding())
   UNION ALL SELECT 1, depth, format('ALTER %s DROP CONSTRAINT %s;', holder, name) FROM unsafe
@@ -82,7 +78,7 @@ SELECT statement FROM (
   UNION ALL SELECT 5, 0, 'RESET search_path;'
   UNION ALL SELECT 6, -depth, format('ALTER %s VALIDATE CONSTRAINT %s;', holder, name) FROM unsafe
 ) AS ordered (rank, depth, statement) ORDER BY rank, depth, statement;
-"""
+"""  # noqa: S608  # a constant
 # Selects what a dump does not carry as it is.
 FACTS = """
 SELECT json_build_object(

@@ -22,7 +22,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TypedDict
 
-from citadelle.shared.dumps import MANIFEST_FORMAT
+from citadelle.shared.dumps import CONTEXT_DEPENDENT, MANIFEST_FORMAT
 
 PROGRAMS = "/usr/lib/postgresql/{}/bin"
 BLOCK_BYTES = 2**20
@@ -53,6 +53,11 @@ WHERE database = current_database() \gexec
 DROP EVENT TRIGGER IF EXISTS citadelle_audit;
 SELECT 'DROP OWNED BY citadelle_audit' WHERE to_regrole('citadelle_audit') IS NOT NULL \gexec
 """
+# pg_dump writes a CHECK after the rows if it is NOT VALID. No ALTER TABLE makes it so.
+DEFER_CHECKS = f"""
+UPDATE pg_constraint SET convalidated = false
+WHERE contype = 'c' AND convalidated AND oid >= 16384 AND {CONTEXT_DEPENDENT};
+"""  # noqa: S608  # a constant
 # The roles that the dump names, and their members. pg_shdepend omits the first superuser (OID 10).
 ROLES = """
 WITH RECURSIVE base AS (SELECT oid FROM pg_database WHERE datname = :'name'),
@@ -123,7 +128,7 @@ class SealedDump:
         """Write the encrypted dump. A subscription is left out, since it holds a password."""
         self.ask(OPEN)
         # The database may set a client_encoding that cannot hold all its text.
-        encoding = self.ask(f"{PREPARE}SHOW server_encoding;", self.database)
+        encoding = self.ask(f"{PREPARE}{DEFER_CHECKS}SHOW server_encoding;", self.database)
         argv = [self._pg_dump(), "--format=custom", "--no-subscriptions", *self.options]
         return self._encrypt([*argv, f"--encoding={encoding}"], self.database, "", write)
 

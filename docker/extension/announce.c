@@ -56,6 +56,8 @@ _PG_init(void)
 	CHAIN(shmem_request_hook, request_memory, next_request);
 	CHAIN(shmem_startup_hook, attach_memory, next_startup);
 	prepare_log();
+	audit_every_use();
+	define_hidden_queries();
 	define_pools();
 	define_drain();
 	define_needs();

@@ -77,8 +77,8 @@ typedef struct State
 } State;
 
 /*
- * For all connections: announce.c, collations.c, commit.c, directory.c, log.c, needs.c, probe.c,
- * senders.c, slots.c, tls.c, trail.c
+ * For all connections: activity.c, announce.c, audited.c, collations.c, commit.c, directory.c, log.c,
+ * needs.c, probe.c, senders.c, slots.c, tls.c, trail.c
  */
 extern Shared *shared;
 extern void refuse_outdated_collation(const ErrorData *message);
@@ -88,6 +88,9 @@ extern void prepare_log(void);
 extern bool is_without_values(const ErrorData *message);
 extern void log_without_values(ErrorData *message);
 extern char *without_secrets(const char *entry);
+extern bool auditing_truncate;
+extern void audit_every_use(void);
+extern void define_hidden_queries(void);
 extern void define_needs(void);
 extern void drop_probe_login(ErrorData *message);
 extern void count_only_standbys(void);
@@ -97,13 +100,17 @@ extern void keep_readers_from_writing(void);
 extern void define_secret_settings(void);
 extern void extend_subscriber_timeout(void);
 
-/* For both kinds of pool: functions.c, pool.c, protocol.c, settings.c, temporary.c */
+/* For both kinds of pool: client_name.c, functions.c, pool.c, protocol.c, settings.c, temporary.c */
+extern char *shorten_name(const char *given);
+extern void note_sent_name(List *settings);
+extern void name_new_client(void);
+extern void watch_names(void);
 extern void watch_functions(void);
 extern void note_new_function(Oid oid);
 extern void define_pools(void);
 extern void filter_output(OutputFilter filter);
 extern void report_parameter(const char *name, const char *value);
-extern void announce_settings(bool transactions);
+extern void announce_settings(void);
 extern bool is_tracked(const char *name);
 extern void note_relation(ObjectAccessType access, Oid relation);
 

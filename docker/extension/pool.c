@@ -25,7 +25,7 @@ static void
 before_input(const Message *message)
 {
 	Description given;
-	bool		sets = speaker != CLIENT && message->type == PqMsg_Query && parse_pooler_query(message->body);
+	List	   *sets = speaker != CLIENT && message->type == PqMsg_Query ? parse_pooler_query(message->body) : NIL;
 
 	/* This also applies to a second such query, since the first may have come from a client. */
 	if (sets)
@@ -36,8 +36,13 @@ before_input(const Message *message)
 	{
 		speaker = CLIENT;
 		if (!find_description(GIVEN_SETTINGS, &given))
+		{
+			if (!descriptions_overflowed())
+				name_new_client();
 			keep_description(GIVEN_SETTINGS, (Description) {changed_settings(NULL)});
+		}
 	}
+	note_sent_name(sets);
 	before_message(message);
 }
 
@@ -141,7 +146,7 @@ join_pool(bool *kind, bool asked)
 		return false;
 	*kind = true;
 	filter_output(before_output);
-	announce_settings(transactions);
+	announce_settings();
 	watch_functions();
 	CHAIN(ProcessUtility_hook, run_utility, next_utility);
 	CHAIN(object_access_hook, after_access, next_access);
@@ -166,6 +171,7 @@ join_transactions(bool asked, void *extra)
 		return;
 	filter_input(before_input);
 	PrepareClientEncoding(PG_UTF8);
+	watch_names();
 	watch_statements();
 	watch_state();
 }

@@ -22,7 +22,6 @@ static const char *const tracked[] = {
 /* Private: only its flags make PostgreSQL report a setting, or spare it at RESET ALL. */
 static struct config_generic *records[lengthof(tracked)];
 static char *defaults[lengthof(tracked)];
-static GucStringCheckHook next_name_check;
 
 bool
 is_tracked(const char *name)
@@ -80,31 +79,6 @@ reset_untracked_settings(void)
 		records[i]->flags &= ~GUC_NO_RESET_ALL;
 }
 
-/*
- * "name - address:port" (application_name_add_host) becomes "name - address". PgBouncer adopts the
- * value that PostgreSQL reports, and sends no SET between clients of the same name and address.
- */
-static bool
-drop_client_port(char **value, void **extra, GucSource source)
-{
-	char	   *space = strrchr(*value, ' ');
-
-	if (space && space - *value >= 2 && strncmp(space - 2, " - ", 3) == 0)
-	{
-		char	   *colon = space + 1 + strspn(space + 1, "0123456789.");
-
-		if (*colon == ':' && memchr(space, '.', colon - space) &&
-			colon[1 + strspn(colon + 1, "0123456789")] == '\0')
-			*colon = '\0';
-	}
-	if (!next_name_check(value, extra, source))
-		return false;
-	/* Escapes (\xc3\xa9) lengthen it, and PgBouncer does not send a SET of more than 125 bytes. */
-	if (strlen(*value) >= NAMEDATALEN)
-		(*value)[NAMEDATALEN - 1] = '\0';
-	return true;
-}
-
 /* PgBouncer's copy of a value is kept in UTF-8, since it may be set after any client's encoding. */
 void
 use_pooler_encoding(bool wanted)
@@ -147,7 +121,7 @@ report_search_path(void)
 
 /* This runs when the connection joins a pool, so direct clients get no additional reports. */
 void
-announce_settings(bool transactions)
+announce_settings(void)
 {
 	for (size_t i = 0; i < lengthof(tracked); i++)
 	{
@@ -156,7 +130,4 @@ announce_settings(bool transactions)
 		records[i]->flags |= GUC_REPORT;
 		report_parameter(tracked[i], GetConfigOptionByName(tracked[i], NULL, false));
 	}
-	/* Private: only its check hook can change the value that a setting is given. */
-	if (transactions)
-		CHAIN(((struct config_string *) records[0])->check_hook, drop_client_port, next_name_check);
 }

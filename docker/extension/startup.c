@@ -96,7 +96,11 @@ follow_startup(const Message *reply)
 	ExitOnAnyError = true;
 	StartTransactionCommand();
 	foreach_node(DefElem, one, parse_pooler_query(first_query))
-		set_default(one->defname, strVal(one->arg));
+	{
+		bool		is_name = strcmp(one->defname, "application_name") == 0;
+
+		set_default(one->defname, is_name ? shorten_name(strVal(one->arg)) : strVal(one->arg));
+	}
 	CommitTransactionCommand();
 	ExitOnAnyError = false;
 	MemoryContextSwitchTo(MessageContext);

@@ -15,7 +15,7 @@
 #define DIGITS "0123456789"
 
 /* The fields of an entry (pgAudit's README, "Format"). */
-enum {CLASS_FIELD = 3, STATEMENT_FIELD = 7, PARAMETERS_FIELD = 8};
+enum {CLASS_FIELD = 3, COMMAND_FIELD = 4, STATEMENT_FIELD = 7, PARAMETERS_FIELD = 8};
 
 typedef enum {BLANK, WORD, STRING, SIGN} TokenKind;
 
@@ -287,6 +287,8 @@ without_secrets(const char *entry)
 
 		if (rank == CLASS_FIELD)
 			class = field;
+		else if (rank == COMMAND_FIELD && auditing_truncate)
+			field = "TRUNCATE TABLE";	/* audited.c presents it as a DELETE */
 		else if (rank == STATEMENT_FIELD)
 		{
 			keeps_values = concerns_rows(class, field);

@@ -54,8 +54,7 @@ FROM pg_database AS d
 WHERE datconnlimit <> -2 AND datname !~ '^template[01]$|{TEMPORARY_PATTERN}'
 """  # noqa: S608  # a constant
 # A row of pg_shdepend lasts as long as the role has a privilege on the table, so its xmin shows
-# that the privilege was not revoked between two checks. pgAudit ignores the reads of a SECURITY
-# DEFINER function, unless the caller is a member of its owner. Names keep the log's bytes.
+# that the privilege was not revoked between two checks. Names keep the log's bytes.
 CONTENTS = """
 WITH grants AS (
   SELECT c.oid, array_agg(privilege_type) AS rights FROM pg_class AS c, aclexplode(relacl)
@@ -77,11 +76,6 @@ WITH grants AS (
   WHERE c.oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relpersistence <> 't'
   UNION ALL
   SELECT ARRAY['trigger', xmin::text] FROM pg_event_trigger WHERE evtname = 'citadelle_audit'
-  UNION ALL
-  SELECT ARRAY['function', nspname::text, proname::text] || ARRAY(SELECT rolname::text FROM pg_roles
-    WHERE rolcanlogin AND pg_has_role(pg_roles.oid, proowner, 'MEMBER') ORDER BY 1)
-  FROM pg_proc AS p JOIN pg_namespace AS n ON n.oid = pronamespace
-  WHERE prosecdef AND p.oid >= 16384 AND prorettype <> 'event_trigger'::regtype
 )
 SELECT convert_to(coalesce(json_agg(fact), '[]')::text, getdatabaseencoding()) AS facts FROM facts
 """

@@ -9,6 +9,7 @@ import json
 
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from tests import standalone
 from tests.databases import _trail
 from tests.databases._server import OWNER
@@ -22,6 +23,7 @@ CREATE TABLE patients_anonymes (id int);
 CREATE TABLE sejours (id int);
 CREATE VIEW vue AS SELECT * FROM patients;
 """
+WRITE_RIGHTS = "INSERT, UPDATE, DELETE"
 WHOLE = "Aucune partie de cette trace ne manque."
 
 
@@ -188,20 +190,76 @@ def test_role_that_escapes_pgaudit_is_a_gap(scene):
     assert "n'étaient pas tracées" in reads(scene).stderr
 
 
-def test_call_of_a_function_whose_reads_pgaudit_ignores_is_a_gap(scene):
-    scene.primary.run(
-        """CREATE FUNCTION lit() RETURNS int LANGUAGE sql SECURITY DEFINER
-        AS 'SELECT 1 FROM public.patients'"""
-    )
+def writes(scene, table=PATIENTS):
+    """Return the author, the command and the text of each write, from a complete answer."""
     scene.check()
-    scene.primary.run("SELECT lit()", OWNER)
-    by_owner = reads(scene)
-    scene.primary.run("SELECT public.lit()", READER)
-    by_another = reads(scene)
+    done = scene.trace("--table", table, "--kind", "écriture", "--since", scene.since)
+    assert done.returncode == 0, done.stderr
+    lines = done.stdout.splitlines()
+    return [
+        (title.split()[3], title.partition(" : écriture ")[2], text.strip())
+        for title, text in zip(lines[::2], lines[1::2], strict=True)
+    ]
 
-    assert (by_owner.numbers, by_owner.returncode) == ([1], 0), by_owner.stderr
-    assert (by_another.numbers, by_another.returncode) == ([1], 1)
-    assert "ce que lit ou écrit public.lit (base dpi)" in by_another.stderr
+
+def test_read_by_a_security_definer_function_is_traced_for_any_caller(scene):
+    scene.primary.run(
+        """CREATE FUNCTION lit() RETURNS text LANGUAGE sql SECURITY DEFINER
+        AS 'SELECT 1 FROM public.patients; SELECT current_user'"""
+    )
+    scene.primary.run("SELECT lit()", OWNER)
+    answer = scene.primary.run("SELECT public.lit()", READER)
+    scene.check()
+
+    done = reads(scene)
+
+    assert OWNER in answer
+    assert (done.numbers, done.returncode) == ([1, 1], 0), done.stderr
+    assert [line.split()[3] for line in done.stdout.splitlines()[::2]] == [OWNER, READER]
+
+
+def test_write_by_a_security_definer_trigger_is_traced(scene):
+    scene.audit(PATIENTS, rights=WRITE_RIGHTS)
+    scene.since = scene.check()
+    scene.primary.run(
+        """
+        CREATE FUNCTION admet() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+        AS 'BEGIN INSERT INTO public.patients VALUES (new.id); RETURN new; END';
+        CREATE TRIGGER admet BEFORE INSERT ON sejours FOR EACH ROW EXECUTE FUNCTION admet();
+        GRANT INSERT ON sejours TO PUBLIC;
+        """
+    )
+    scene.primary.run("INSERT INTO public.sejours VALUES (47)", READER)
+
+    ((author, command, text),) = writes(scene)
+
+    assert (author, command) == (READER, "INSERT public.patients")
+    assert "47" in text
+
+
+def test_truncate_is_traced_as_a_write_of_each_audited_table(scene):
+    """The privilege of TRUNCATE is enough for it, and a refused one is no write."""
+    scene.primary.run(
+        f"""
+        ALTER TABLE sejours ADD PRIMARY KEY (id);
+        ALTER TABLE patients ADD FOREIGN KEY (id) REFERENCES sejours;
+        GRANT TRUNCATE ON patients_2026 TO {READER};
+        """
+    )
+    scene.audit(PATIENTS, rights=WRITE_RIGHTS)
+    scene.since = scene.check()
+    scene.primary.run("TRUNCATE patients_anonymes; TRUNCATE sejours CASCADE")
+    scene.primary.run("DO 'BEGIN TRUNCATE public.patients_2026; END'", READER)
+    with pytest.raises(CitadelleError, match="permission denied"):
+        scene.primary.run("TRUNCATE public.patients", READER)
+
+    assert writes(scene) == [
+        (OWNER, "TRUNCATE TABLE public.patients", "TRUNCATE sejours CASCADE"),
+        (OWNER, "TRUNCATE TABLE public.patients_2026", "TRUNCATE sejours CASCADE"),
+        (READER, "TRUNCATE TABLE public.patients_2026", "TRUNCATE public.patients_2026"),
+    ]
+    everything = scene.trace("--kind", "écriture", "--since", scene.since).stdout
+    assert "patients_anonymes" not in everything
 
 
 def test_every_table_is_traced_only_on_the_nodes_that_were_restarted_for_it(scene):

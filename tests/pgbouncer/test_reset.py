@@ -23,6 +23,7 @@ from tests.probes import wire_client
 
 Client = psycopg.Connection[Any]
 Pair = tuple[Client, Client]
+NAME = "SHOW application_name"
 LOCK = "SELECT pg_try_advisory_lock(16)"
 # A standby refuses these statements.
 WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
@@ -249,24 +250,32 @@ def test_search_path_differs_by_its_case(pair: Pair) -> None:
     assert [scalar(client, "SHOW search_path") for client in pair * 2] == [*paths * 2]
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "x" * 100,
-        "é" * 30,
-        pytest.param(
-            "x" * 200,
-            marks=pytest.mark.xfail(reason="PgBouncer sends no SET of more than 125 bytes"),
-        ),
-    ],
-    ids=["long", "accents", "too long"],
-)
-def test_name_is_not_replaced_by_the_previous_one(open_session: Connect, name: str) -> None:
-    """The audit trail would otherwise name the wrong client."""
+@pytest.mark.parametrize("name", ["x" * 50, "x" * 100, "é" * 30], ids=["50", "100", "accents"])
+def test_long_name_is_cut_before_the_address(open_session: Connect, name: str) -> None:
+    """Cut at its end, it would give the audit trail no address, or 192.0.2.3 for 192.0.2.31."""
     with sharing(open_session, application_name=name) as (first, other):
+        address = str(scalar(first, NAME)).rpartition(" - ")[2]
+        escaped = name.encode().decode("ascii", "backslashreplace")
         for _ in range(2):
             first.execute("SET application_name = 'first'")
-            assert scalar(other, "SHOW application_name") != "first"
+            assert scalar(other, NAME) == f"{escaped[: 60 - len(address)]} - {address}"
+    with open_session("pooled_session", application_name=name) as client:
+        assert str(scalar(client, NAME)).rpartition(":")[0].endswith(f" - {address}")
+
+
+@pytest.mark.parametrize("earlier", ["SELECT", "SET application_name = 'first'"])
+def test_name_too_long_to_be_sent_is_not_the_previous_one(
+    open_session: Connect, earlier: str
+) -> None:
+    """PgBouncer sends no SET of more than 125 bytes, and the trail would name the wrong client."""
+    with sharing(open_session, application_name="x" * 200) as (first, other):
+        first.execute(earlier.encode())
+        own = scalar(first, NAME)
+        for _ in range(2):
+            other.execute("BEGIN")
+            assert scalar(other, NAME) == "(application_name too long)"
+            other.execute("ROLLBACK")
+            assert scalar(first, NAME) == own
 
 
 def test_direct_client_is_left_alone(open_session: Connect) -> None:

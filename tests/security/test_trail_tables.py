@@ -109,11 +109,11 @@ def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Event, ...], numbe
 
 
 def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Event, ...]) -> None:
-    """The call of a SECURITY DEFINER function is recorded, although pgAudit omits its reads."""
-    (act,) = [a for a in acts if "lit(1014)" in a.text]
+    """The call of a SECURITY DEFINER function is recorded, and so is what it reads."""
+    found = [a for a in acts if "lit(1014)" in a.text or a.text.endswith("[1014]")]
 
-    assert act.entry["user"] == copy.settings.monitoring_user
-    assert (act.kind, act.target) == ("fonction", "EXECUTE public.lit")
+    assert {a.entry["user"] for a in found} == {copy.settings.monitoring_user}
+    assert [a.target for a in found] == ["EXECUTE public.lit", "SELECT public.patients"]
 
 
 def test_reader_of_samples_is_traced(acts: tuple[Event, ...]) -> None:
@@ -177,10 +177,8 @@ def test_trace_runs_no_code_of_the_application(copy: Cluster, renamed: str) -> N
     postgres.run_sql(copy.topology, renamed, order, database=copy.settings.app_database)
 
 
-@pytest.mark.xfail(reason="pgAudit ne trace pas TRUNCATE d'une table nommée")
 def test_emptying_is_traced(acts: tuple[Event, ...]) -> None:
-    """This is a known gap: only TRACE_WRITES=toutes records a TRUNCATE."""
-    assert [a for a in acts if "TRUNCATE" in a.target]
+    assert f"TRUNCATE TABLE {PATIENTS}" in [a.target for a in acts]
 
 
 def test_flood_costs_no_trail(copy: Cluster) -> None:

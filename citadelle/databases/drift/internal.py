@@ -57,6 +57,7 @@ def settings(s: Settings) -> dict[tuple[str, str], dict[str, str]]:
         **{(role, ""): empty for role in service_roles(s)},
         (s.postgres_user, ""): empty | traced | patient | superuser,
         (s.rewind_user, ""): empty | traced,
+        (s.monitoring_user, ""): empty | {"citadelle.hide_queries": "on"},
         (BACKUP_ROLE, ""): empty | patient,
         (s.postgres_user, "postgres"): {"search_path": "public"},
         (s.monitoring_user, "postgres"): {"search_path": "public"},

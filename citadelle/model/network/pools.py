@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from citadelle.model.catalog import LISTING_DATABASE
 from citadelle.model.parsing.quoting import entry, literal
@@ -32,6 +33,8 @@ class PoolEntry:
     size: int
     most: int
     reuses_sessions: bool = False
+    # Whether PgBouncer adds the client's address to its application_name.
+    adds_address: bool = False
 
     @property
     def shares_sessions(self) -> bool:
@@ -50,8 +53,9 @@ class PoolEntry:
         """The SQL that tells PostgreSQL (docker/extension) which pool a connection belongs to."""
         if self.session:
             return f"SET citadelle.session_pool = on {NEXT_CLIENT}"
+        address = "SET citadelle.adds_address = on; " if self.adds_address else ""
         return (
-            f"SET citadelle.session_entry = {literal(entry(self.database, '_session'))}; "
+            f"{address}SET citadelle.session_entry = {literal(entry(self.database, '_session'))}; "
             "SET citadelle.transaction_pool = on"
         )
 
@@ -89,17 +93,18 @@ def entries(topology: Topology) -> list[PoolEntry]:
     found, rw, ro = [], s.haproxy_rw_port, s.haproxy_ro_port
     shared = s.pooler_connections - s.lookup_connections - s.pgbouncer_sessions
     only_sessions = s.transaction_pooling == "non"
+    pool_entry = partial(PoolEntry, adds_address=s.pgbouncer_client_address == "oui")
     for one in s.catalog.databases:
         name, size, reuses = one.name, one.pool_size, one.reuse_sessions
         session = only_sessions or one.pool_mode == "session"
         most = size or (sessions if session else shared)
         found += [
-            PoolEntry(entry(name), name, rw, session, size, most, reuses),
-            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, reuses),
-            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions, reuses),
+            pool_entry(entry(name), name, rw, session, size, most, reuses),
+            pool_entry(entry(name, "_ro"), name, ro, session, size, most, reuses),
+            pool_entry(entry(name, "_session"), name, rw, True, 0, sessions, reuses),
         ]
     if any(role.list_databases for role in s.catalog.roles):
         # It grows on demand: Tryton opens a second connection while its first is in a transaction.
         most = sessions if only_sessions else shared
-        found.append(PoolEntry(LISTING_DATABASE, LISTING_DATABASE, rw, only_sessions, 0, most))
+        found.append(pool_entry(LISTING_DATABASE, LISTING_DATABASE, rw, only_sessions, 0, most))
     return found

@@ -60,9 +60,7 @@ class Answer:
         for event in events.parse_events(found):
             if event.entry["timestamp"] < first or not self._is_chosen(event):
                 continue
-            if table and event.kind == CALL:
-                table.note_call(event)
-            elif event.kind in kinds and (table is None or table.matches(event)):
+            if event.kind in kinds and (table is None or table.matches(event)):
                 yield event
 
     def _follow(self, name: Name) -> tables.NamedTable:
@@ -87,9 +85,6 @@ class Answer:
         kinds = question.kinds
         if self._table:
             own.append([_common_prefix(self._table.names)])
-            if self._table.functions:
-                own[0].append(",FUNCTION,EXECUTE,")
-                kinds = (*kinds, CALL)
         if question.kind or self._table:
             own.append([word for kind in kinds for word in WORDS[kind]])
         else:
@@ -155,7 +150,6 @@ class Answer:
             return
         if self._table:
             yield from self._table.gaps
-            yield from self._table.hidden_calls()
         elif self.question.kind == CALL:
             yield from (gap for log in logs for gap in coverage.untraced_calls(log))
         elif classes := self._audit_classes():

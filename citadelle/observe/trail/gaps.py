@@ -34,9 +34,6 @@ class Cause(Enum):
     UNTRACED = "{} n'étaient pas tracées (docs/trace.md#ce-qui-est-tracé)"
     UNTRACED_CALLS = "les appels de fonctions n'étaient pas tracés (TRACE_READS)"
     UNKNOWN = "{} n'est pas une table tracée : vérifiez son nom, et TRACE_READS ou databases.yml"
-    DEFINER = (
-        "pgAudit ne voit pas ce que lit ou écrit {} (SECURITY DEFINER) ; voyez --kind fonction"
-    )
 
 
 @dataclass(frozen=True)

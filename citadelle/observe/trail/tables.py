@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from citadelle.observe.trail import coverage
 from citadelle.observe.trail.coverage import NOUNS, READS, WRITES, Scope, Table
 from citadelle.observe.trail.events import Event
-from citadelle.observe.trail.gaps import Cause, Gap, Period
+from citadelle.observe.trail.gaps import Cause, Gap
 from citadelle.observe.trail.question import Name, Question, split_name
 from citadelle.observe.trail.record import CHECK_SECONDS, Fact, Log
 from citadelle.observe.trail_kinds import READ, WRITE
@@ -29,7 +29,6 @@ class NamedTable:
     """
 
     def __init__(self, question: Question, name: Name, logs: Sequence[Log]) -> None:
-        self._period = question.period
         # The log has the bytes of a database's encoding, which are read as UTF-8.
         in_latin = (word.encode("cp1252", "replace").decode(errors="replace") for word in name)
         self._spellings = {name, Name(*in_latin)}
@@ -42,11 +41,6 @@ class NamedTable:
             self.gaps.append(Gap(Cause.UNKNOWN, -math.inf, math.inf, subject=subject))
         # The statements that gave the table or a partition a name, by database and name.
         self._brief_names: dict[tuple[str, str], list[Event]] = defaultdict(list)
-        # The reads and writes of these functions are audited only for the given callers.
-        self._functions: dict[tuple[str, Name], set[str]] = {}
-        self._calls: dict[tuple[str, Name], Period] = {}
-        for log in logs:
-            self._find_functions(log)
 
     def _is_named(self, fact: Fact) -> bool:
         return fact[0] == "table" and fact[3:5] in self._spellings
@@ -59,15 +53,6 @@ class NamedTable:
                 for fact in newest.states(base, self._is_named)[-1].facts:
                     found[base].add(fact[2])
         return found
-
-    def _find_functions(self, log: Log) -> None:
-        for base in self.scopes:
-            facts = coverage.facts_during(log, base, self._period, lambda f: f[0] == "function")
-            for _, _, schema, name, *members in facts:
-                callers = self._functions.setdefault((base, Name(schema, name)), set(members))
-                callers.intersection_update(members)
-            if facts:
-                self.gaps += coverage.untraced_calls(log)
 
     def learn_names(self, definitions: Iterable[Event]) -> None:
         """Add the names that the table or a partition may have had only between two checks."""
@@ -108,11 +93,6 @@ class NamedTable:
         brief = {name for _, name in self._brief_names}
         return {name for _, name in self._spellings} | recorded | brief
 
-    @property
-    def functions(self) -> set[Name]:
-        """The functions whose calls may hide a read or a write."""
-        return {name for _, name in self._functions}
-
     def matches(self, event: Event) -> bool:
         """Tell whether a read or a write concerns the table."""
         name = split_name(event.object_name)
@@ -121,21 +101,6 @@ class NamedTable:
         if name is None or event.entry.get("dbname") not in self.scopes:
             return False
         return self._had_name(event, name)
-
-    def note_call(self, event: Event) -> None:
-        """Remember a call if pgAudit has ignored what the function read and wrote."""
-        name = split_name(event.object_name)
-        if name is None:
-            return
-        key = (event.entry.get("dbname", ""), name)
-        if key in self._functions and event.entry.get("user") not in self._functions[key]:
-            moment = event.moment.timestamp()
-            self._calls[key] = self._calls.get(key, (moment,))[0], moment
-
-    def hidden_calls(self) -> Iterator[Gap]:
-        """Yield the period of those calls, for each function."""
-        for (base, name), period in self._calls.items():
-            yield Gap(Cause.DEFINER, *period, subject=f"{name} (base {base})")
 
 
 def audited_scopes(question: Question, audit_class: str, logs: Sequence[Log]) -> list[Scope]:

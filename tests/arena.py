@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply.components import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.lab import sandbox
@@ -45,7 +45,7 @@ def raised(
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:
-        bootstrap.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

@@ -5,12 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from citadelle.apply import (
-    applied,
-    bootstrap,
-    dispatch,
-    libraries,
-)
+from citadelle.apply import dispatch, startup
+from citadelle.apply.checks import libraries
+from citadelle.apply.components import installation
 from citadelle.apply.degraded import access_changes
 from citadelle.apply.nodes import disk_moves, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -18,6 +15,7 @@ from citadelle.apply.plan import rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
+from citadelle.apply.record import recording
 from citadelle.base import files
 from citadelle.databases import extensions
 from citadelle.deploy import compose, images, reloadable, validate
@@ -29,7 +27,7 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     cluster, steps = operation.cluster, operation.steps
     if plan.of(Kind.MOVE):
         operations.check(cluster, operations.Step.APPLY)
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
         node_moves.run(cluster, steps)
         return scope
 
@@ -47,8 +45,8 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
             join.add(cluster, joining, steps)
             return replace(scope, balancers_first=True)
         full_replicas = on_full_disk - {plan.observed.health.leader}
-        spare = _serving(plan) - full_replicas
-        steps.durations += bootstrap.up(cluster, spare).durations
+        spare = plan.serving - full_replicas
+        startup.start(cluster, steps, spare)
         return scope
 
     _change_running_nodes(operation, plan)
@@ -59,21 +57,21 @@ def _replace_all(operation: OperationContext, action: Action) -> None:
     """Replace every container at once, which interrupts the service."""
     cluster, steps = operation.cluster, operation.steps
     if action.changes:
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
         # Leave a marker: after compose.env is rewritten, nothing else shows that the old and the
         # new containers are incompatible.
         environment = compose.env_file(compose.wanted(cluster))
         files.replace(cluster.home.replacing, environment.encode())
-    steps.durations += bootstrap.up(cluster).durations
+    startup.start(cluster, steps)
 
 
 def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:
     """Validate and record the new configuration, then run the plan's actions in order."""
     cluster, steps = operation.cluster, operation.steps
     if not plan.online or plan.observed.edition != images.current_edition():
-        bootstrap.ensure_images(cluster, steps)
+        installation.ensure_images(cluster, steps)
     _validate(operation, plan)
-    applied.record(cluster)
+    recording.record(cluster)
     compose.write(cluster)
     if not plan.online:
         disk_moves.move_stopped(cluster, steps)
@@ -88,30 +86,12 @@ def _require_libraries(operation: OperationContext, plan: Plan) -> None:
     starts = plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)
     if starts and libraries.changed(operation.cluster, plan.observed.record):
         # A start only validates PostgreSQL's files once it has replaced the other containers.
-        bootstrap.ensure_images(operation.cluster, operation.steps)
+        installation.ensure_images(operation.cluster, operation.steps)
         validate.settings(operation.cluster)
     if leader and rollout.new_image(plan.desired, plan.observed, leader):
-        bootstrap.build_images(operation.cluster, operation.steps)
+        installation.build_images(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
         libraries.check_new_image(operation.cluster, plan, leader)
-
-
-def _serving(plan: Plan) -> set[str]:
-    """Return the serving containers, which a start must skip: they are replaced node by node."""
-    health, topology = plan.observed.health, plan.desired.topology
-    if not health.leader:
-        return set()
-    healthy = {name for name, state in health.containers.items() if state == "healthy"}
-    streaming = {member.name for member in health.members if member.is_streaming}
-    not_streaming = set(topology.pg) - streaming
-    closed_pods = {f"{pooler}-net" for pooler in health.closed}
-    working = (healthy - not_streaming - closed_pods) | {health.leader}
-    serving = set()
-    for container in topology.containers:
-        pause_container = topology.services(container.node)[0]
-        if container.name in working and pause_container in working:
-            serving.add(container.name)
-    return serving
 
 
 def _validate(operation: OperationContext, plan: Plan) -> None:

@@ -16,7 +16,10 @@ from pathlib import Path
 from dotenv import dotenv_values
 
 from citadelle import pki
-from citadelle.apply import applied, teardown
+from citadelle.apply import executor
+from citadelle.apply.components import teardown
+from citadelle.apply.nodes.node_restart import OperationContext
+from citadelle.apply.record import workstation
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
@@ -103,6 +106,11 @@ def prepare(
     return cluster
 
 
+def start(cluster: Cluster) -> None:
+    """Start a test cluster as `invoke up --yes` does."""
+    executor.run(OperationContext(cluster), approve=lambda _plan: None)
+
+
 def build_settings(site: Home) -> dict[str, str]:
     """Return a site's base image and package sources, which may be the only ones within reach.
 
@@ -123,7 +131,7 @@ def remove(place: Home) -> list[str]:
         save_logs([place], Path(logs) / f"{place.path.name}.log")
     dr_state.forget(place)
     upgrade_state.forget(place)
-    applied.forget(place)
+    workstation.forget(place)
     if not (place.pki / "server" / "ca.crt").is_file():
         return []
     try:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.apply import bootstrap, teardown
+from citadelle.apply.components import teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import containers, images
@@ -49,7 +49,7 @@ def outdated() -> Iterator[Cluster]:
         image_build.build(cluster, Steps())
         for stage, package in PACKAGES.items():
             hold_back(images.name(cluster.topology, stage), package)
-        bootstrap.up(cluster)
+        sandbox.start(cluster)
         yield cluster
     finally:
         ca = pki.fingerprint(cluster.home)

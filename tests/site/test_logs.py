@@ -14,7 +14,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply.components import lifecycle, readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
 from citadelle.base.waiting import wait_until
@@ -96,9 +96,9 @@ def _replace(cluster: Cluster) -> Cluster:
     done = invoke(cluster.home, "up", seconds=600)
     assert done.returncode == 0, done.stdout + done.stderr
     cluster = Cluster.load(cluster.home)
-    bootstrap.stop_in_order(cluster, others)
+    lifecycle.stop_in_order(cluster, others)
     engine.containers.remove(*map(cluster.topology.container, others))
-    bootstrap.start_only(cluster, others)
+    lifecycle.start_only(cluster, others)
     readiness.wait_healthy(cluster)
     assert not before & _identifiers(cluster, names)
     return cluster
@@ -112,7 +112,7 @@ def scene() -> Iterator[Scene]:
     cluster = sandbox.prepare("logs", SUBNET=str(subnet), SYSLOG_ADDRESS=collector)
     name = f"intrus_{secrets.token_hex(4)}"
     try:
-        bootstrap.up(cluster)
+        sandbox.start(cluster)
         prometheus, count = (
             Prometheus(cluster),
             'citadelle_refused_logins_total{entry="pgbouncer1"}',

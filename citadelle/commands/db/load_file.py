@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from citadelle.apply import applied
 from citadelle.apply.plan import planner
+from citadelle.apply.record import applied, applied_inputs
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
@@ -29,9 +29,11 @@ from citadelle.databases.dump import (
     loading,
     reader,
 )
+from citadelle.databases.dump.chunks import Report
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError, Outcome, Report
+from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError
+from citadelle.databases.dump.load_outcome import Outcome
 from citadelle.databases.dump.loading import Space
 from citadelle.databases.dump.reader import DumpFile, Kind
 from citadelle.model import catalog_edit
@@ -279,7 +281,7 @@ def reloaded(before: Cluster) -> Cluster:
     """Read the files again after a load, refusing edits made meanwhile that nobody has applied."""
     cluster = available_cluster()
     record = applied.read(cluster) if cluster != before else None
-    if record and record.inputs != applied.inputs(cluster):
+    if record and record.inputs != applied_inputs.inputs(cluster):
         raise CitadelleError(
             "Les fichiers ont changé pendant le chargement : « invoke plan » montre ces "
             "changements, « invoke up » les applique."

@@ -13,10 +13,11 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import bootstrap, readiness, restart_stopped
+from citadelle.apply.components import etcd_member, readiness, reload
 from citadelle.apply.degraded import missed_restore
-from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import switchover, unlogged
+from citadelle.apply.procedures import restart_stopped
+from citadelle.apply.state import unlogged
+from citadelle.apply.switchover import switchover
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -130,12 +131,12 @@ def run(  # noqa: PLR0913  # the command's options
     if outdated:
         # A node that came back by itself may have expired certificates, and cannot stream yet.
         with ignoring(CitadelleError):
-            bootstrap.reload_files(cluster)
+            reload.reload_files(cluster)
     if recreated:
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
         if outdated:
-            catch_up.reload(cluster)
+            catch_up.reload_returned(cluster)
         readiness.wait_settled(cluster)
     before()
     done = _switch_back(cluster, steps, discard_unlogged)

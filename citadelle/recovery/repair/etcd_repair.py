@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 
-from citadelle.apply import applied, bootstrap
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.components import etcd_member, lifecycle
+from citadelle.apply.record import applied, conflicts
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
@@ -18,6 +18,7 @@ from citadelle.deploy import compose, containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis, operations
+from citadelle.recovery import resumption
 
 # These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
 KNOWN_KEYS = frozenset(
@@ -103,7 +104,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
         _refuse_other_files(cluster)
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
         compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
             image = ""
@@ -111,7 +112,9 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
                 image = cluster.topology.there(compose.image(cluster, "pod"), node)
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
-    return bootstrap.up(cluster)
+    steps = Steps()
+    resumption.resume_service(cluster, steps)
+    return steps
 
 
 def _refuse_quarantined(cluster: Cluster) -> None:
@@ -137,7 +140,7 @@ def _refuse_other_files(cluster: Cluster) -> None:
     with ignoring(CitadelleError):
         record = applied.read(cluster)
     if record:
-        if problem := applied.conflict(cluster, record, FORCE):
+        if problem := conflicts.conflict(cluster, record, FORCE):
             raise CitadelleError(problem)
     elif found := sorted({*_other_files(cluster), *_other_declarations(cluster)}):
         raise CitadelleError(

@@ -8,9 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from citadelle.apply import applied, bootstrap
-from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
+from citadelle.apply import startup
+from citadelle.apply.checks import refusals
+from citadelle.apply.components import lifecycle, reload
+from citadelle.apply.degraded import missed_restore, withdrawn_access
 from citadelle.apply.plan import planner
+from citadelle.apply.record import conflicts
+from citadelle.apply.state import access_rules
 from citadelle.backup import backups, export, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base import shell
@@ -27,6 +31,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import operations
 from citadelle.observe.operations import restore_state
 from citadelle.observe.operations.restore_state import CANCELLING, FORMER, PENDING, RESTORING
+from citadelle.recovery import resumption
 from citadelle.recovery.access import enforcement, report, snapshot
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.restore import copies, target
@@ -108,7 +113,7 @@ def _check(cluster: Cluster) -> None:
     if cluster.topology.absence.names:
         refusals.check(cluster, planner.make(cluster))
     preflight.check(cluster)
-    applied.refuse_older(cluster)
+    conflicts.refuse_older(cluster)
 
 
 def _announce(copy: Copy, request: Request, moment: datetime) -> None:
@@ -127,7 +132,7 @@ def _today(copy: Copy, moment: float) -> snapshot.Snapshot | None:
 def _prepare(cluster: Cluster, steps: Steps) -> None:
     """Start everything but PostgreSQL; etcd then shows whether the two sites are one cluster."""
     doubts = operations.unconfirmed(cluster)
-    bootstrap.prepare(cluster, steps)
+    startup.prepare(cluster, steps)
     if operations.Kind.TAKEOVER in doubts and len(cluster.etcd) > 1:
         for member in assessment.remote_etcd_members(cluster.topology):
             if quorum.has_own_quorum(cluster, member):
@@ -209,7 +214,7 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
             )
         branch = request.timeline or (copy.source.leader() if archiving else 0)
         missed_restore.begin(cluster)
-        bootstrap.stop_postgres(cluster)
+        lifecycle.stop_postgres(cluster)
         if request.to is None:  # plan again, to include the writes made since the prompt
             try:
                 plan = target.plan(copy.source, timeline=branch)
@@ -233,10 +238,10 @@ def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
         server = cluster.topology.short(copy.name)
         enforcement.run(cluster, server, copy.pod, old_passwords=request.old_passwords)
         # The restored catalog does not say whom an absent pooler must refuse.
-        withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": withdrawn_access.OPEN})
+        withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": access_rules.OPEN})
         # The poolers check the clients' networks, so they need today's rules before any login.
         with ignoring(CitadelleError):  # the end of the restore reports a reload that fails
-            bootstrap.reload_files(cluster)
+            reload.reload_files(cluster)
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)
         etcd.forget_primary(cluster, quarantined=missed_restore.left_out(cluster))
@@ -248,9 +253,9 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
     with steps.step(f"{copy.pod} : primaire"):
         copy.remove()
         try:
-            bootstrap.start_primary(cluster, copy.pod)
+            startup.start_primary(cluster, copy.pod)
         except CitadelleError as error:
-            bootstrap.stop_postgres(cluster)
+            lifecycle.stop_postgres(cluster)
             if resumed:  # it may have accepted writes, so both data sets are kept
                 _keep_former(cluster)
                 missed_restore.finish(cluster)
@@ -326,10 +331,10 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     primaries = [node for node, role in roles.items() if role == PatroniRole.PRIMARY]
     if len(primaries) == 1:
         # Start the former primary first: it stopped last, and a replica may lack its last commits.
-        bootstrap.prepare(cluster, steps)
+        startup.prepare(cluster, steps)
         missed_restore.release_cancelled(cluster)
-        bootstrap.start_primary(cluster, primaries[0])
-    steps.durations += bootstrap.up(cluster).durations
+        startup.start_primary(cluster, primaries[0])
+    resumption.resume_service(cluster, steps)
     return "Le cluster sert de nouveau ses données d'avant la restauration."
 
 

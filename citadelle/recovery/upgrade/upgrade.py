@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from citadelle.apply import bootstrap, readiness, version_check
+from citadelle.apply import startup
+from citadelle.apply.checks import version_check
+from citadelle.apply.components import readiness
 from citadelle.apply.plan import planner
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.state import unlogged
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
 from citadelle.base import shell
@@ -34,6 +36,7 @@ from citadelle.model.topology.disk_layout import wal
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import FORMER, TRASH, Change, Stage
+from citadelle.recovery import resumption
 from citadelle.recovery.access import enforcement, snapshot
 from citadelle.recovery.access.report import show
 from citadelle.recovery.restore import target
@@ -273,10 +276,10 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
         if not data.undo(change.before):
             raise
         upgrade_state.forget(old.home)
-        bootstrap.start_primary(old, change.node)
+        startup.start_primary(old, change.node)
         relaunch.admit_clients(old, change.node, steps)
         held.resume()
-        bootstrap.up(old)
+        resumption.resume_service(old, Steps())
         raise CitadelleError(
             f"{error}\nPostgreSQL {change.before} sert comme avant, rien n'est perdu."
         ) from None
@@ -285,7 +288,7 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
 
 def _finish(cluster: Cluster, steps: Steps) -> None:
     """Run the steps that clients need not wait for."""
-    bootstrap.prepare(cluster, steps)
+    startup.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
     with steps.step(ANALYZED) as report:
         problems = pg_upgrade.update_and_analyze(collations.on_primary(cluster), report)

@@ -62,7 +62,7 @@ def test_interrupted_switch_to_the_new_data_is_finished_and_cannot_be_undone(eng
 def test_interrupted_recloning_keeps_the_new_primary_and_the_data_for_a_rollback(
     engines, monkeypatch
 ):
-    monkeypatch.setattr(relaunch.bootstrap, "start", lambda *_: None)
+    monkeypatch.setattr(relaunch.lifecycle, "start", lambda *_: None)
     engines.add_volume("srv1", "data-pg1", data("pgdata", "18"))
     engines.add_volume("srv2", "data-pg2", data("pgdata", "17") | {"avant-version/stale": "16"})
     engines.add_volume("srv3", "data-pg3", data("pgdata", "17"))
@@ -122,10 +122,9 @@ def service(engines, monkeypatch):
     state = SimpleNamespace(leader="pg1", paused=True)
     state.resume = lambda: setattr(state, "paused", False)
     upgrade_state.save(engines.cluster.home, CHANGE)
-    bootstrap = SimpleNamespace(
-        start_primary=lambda _cluster, node: setattr(state, "leader", node), up=lambda _: None
-    )
-    monkeypatch.setattr(upgrade, "bootstrap", bootstrap)
+    startup = SimpleNamespace(start_primary=lambda _cluster, node: setattr(state, "leader", node))
+    monkeypatch.setattr(upgrade, "startup", startup)
+    monkeypatch.setattr(upgrade.resumption, "resume_service", lambda *_: None)
     monkeypatch.setattr(upgrade.containers, "unreachable", lambda *_: [])
     monkeypatch.setattr(Patroni, "leader", lambda _self: state.leader)
     monkeypatch.setattr(relaunch, "stop", lambda *_, **__: setattr(state, "leader", None))

@@ -407,7 +407,7 @@ postgresql:
     log_timezone: UTC
 
     # Le journal d'audit garde ces classes de requêtes, pour tous les rôles. TRACE_READS et TRACE_WRITES y ajoutent
-    # « function », sans quoi une fonction SECURITY DEFINER lirait les tables sans laisser de trace.
+    # « function », qui dit par quelle fonction une table a été lue ou écrite.
     pgaudit.log: ddl,role
     # Les accès à une table sont audités si ce rôle a un droit sur elle. Il en reçoit sur les tables que nomment
     # TRACE_READS, TRACE_WRITES et databases.yml.

@@ -398,7 +398,8 @@ def _passed_on(s: Settings, state: State) -> Iterator[str]:
         # A membership that a DBA has granted since the role's declaration is drift.
         if not others or not (homes or _gains_rights(s, role, state)):
             continue
-        quoted, owner = identifier(name), identifier(member_name)
+        quoted = identifier(name)
+        owner = identifier(member_name)
         remedy = f"REVOKE {quoted} FROM {owner};"
         if homes:
             remedy = f"REASSIGN OWNED BY {quoted} TO {owner}; {remedy}"

@@ -1,4 +1,4 @@
-"""Find the sequences that are behind their table, as after rows were copied in with their keys."""
+"""Find the sequences that run out of values, or that are behind their table after a copy."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ RANGES = """
 LAST_OID = 2**32 - 1
 # Insertions fail at once if the first value that is taken comes within this many.
 NEAR_VALUES = 1000
+USED_SEQUENCE, NEARLY_EXHAUSTED = 0.7, 0.99
 # A sequence that has no bound of its own stops at that of its type.
 TYPE_BOUNDS = {bound for bits in (15, 31, 63) for bound in (2**bits - 1, -(2**bits))}
 # These are PostgreSQL's SQLSTATEs; its messages may quote a row.
@@ -117,4 +118,36 @@ def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
             "Une séquence en retard sur ces clés ne serait pas nommée ici.",
             "si des insertions y échouent (duplicate key), comparez la plus grande clé à sa "
             "séquence",
+        )
+
+
+def exhausted_sequences(facts: Facts) -> Iterator[Advice]:
+    """Name the sequences and the integer columns that are running out of values."""
+    # A serial column overflows together with its sequence: one piece of advice is enough.
+    narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
+    sequences = {
+        (r["base"], r["name"], r["used"]): r for r in facts["sequences"] if not r["column"]
+    }
+    for row in facts["sequences"]:
+        if row["used"] <= USED_SEQUENCE:
+            continue
+        source = f"séquence {row['name']}" if row["name"] else "clé étrangère"
+        numbers, remedy = (
+            "des numéros",
+            as_owner(row["widen"], row["base"], declared=row["declared"]),
+        )
+        if row["column"]:
+            numbers += f" de la colonne {row['column']}"
+            statements = [row["widen"]]
+            if sequence := sequences.get((row["base"], row["name"], row["used"])):
+                statements.append(sequence["widen"])
+            remedy = "passez la colonne en bigint, ce qui bloque la table pendant sa réécriture : "
+            remedy += as_owner("; ".join(statements), row["base"], declared=row["declared"])
+        elif (row["base"], row["name"], row["used"]) in narrow:
+            continue
+        yield Advice(
+            Urgency.NOW if row["used"] > NEARLY_EXHAUSTED else Urgency.SOON,
+            f"Base {row['base']}, {source} : {int(100 * row['used'])} % {numbers} sont pris",
+            "Au dernier, toute insertion échoue.",
+            remedy,
         )

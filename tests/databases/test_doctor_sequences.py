@@ -5,7 +5,7 @@
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.observe import doctor, doctor_sequences
+from citadelle.observe import doctor_sequences
 from citadelle.observe.doctor_advice import Urgency
 from tests.databases._remedies import advised, commands, cure, run
 
@@ -92,7 +92,7 @@ def test_more_sequences_than_the_table_of_locks_holds_are_read(server):
     create = "SELECT 'CREATE SEQUENCE s' || n FROM generate_series(1, 9000) n \\gexec\n"
     server.as_owner(f"{create} {SERIAL} SELECT setval('t_id_seq', 2e9::int)")
 
-    assert "public.t.id" in advised(server, doctor._sequences)[0].seen
+    assert "public.t.id" in advised(server, doctor_sequences.exhausted_sequences)[0].seen
 
 
 def test_locked_table_is_named_as_unread_and_hides_no_other(server):

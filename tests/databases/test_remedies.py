@@ -13,7 +13,14 @@ from citadelle.databases import kept_databases
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
-from citadelle.observe import doctor, doctor_facts, pooling
+from citadelle.observe import (
+    doctor_connections,
+    doctor_databases,
+    doctor_facts,
+    doctor_schema,
+    doctor_sequences,
+    pooling,
+)
 from citadelle.observe.operations.restore_state import FORMER
 from citadelle.shared.repository_layout import PGBACKREST
 from tests.databases._server import until
@@ -46,7 +53,7 @@ def test_half_dropped_database_stops_no_command_and_is_dropped(site):
     assert "invoke db.drop reste" in str(json.loads(invoke(site.home, "doctor", "--json").stdout))
     for task in ("db.rights", "up"):
         assert "invoke db.drop reste" in site.task(task)
-    cure(site, doctor._half_dropped, "reste")
+    cure(site, doctor_databases.half_dropped, "reste")
 
 
 def test_database_kept_by_a_restore_is_dropped(site):
@@ -54,32 +61,32 @@ def test_database_kept_by_a_restore_is_dropped(site):
     record = kept_databases.record_sql(int(oid), "avant", site.cluster.settings.app_database)
     site.sql(f"BEGIN; {record} COMMIT;")
 
-    cure(site, doctor._undeclared, "avant")
+    cure(site, doctor_databases.undeclared, "avant")
 
 
 def test_data_put_aside_are_deleted(site):
     data_volumes.run_on_node(site.cluster, site.leader, f"mkdir {FORMER}")
 
-    cure(site, doctor._put_aside, site.cluster.name)
+    cure(site, doctor_databases.put_aside, site.cluster.name)
 
 
 def test_archiving_is_started_again(site):
     engine.execute(site.cluster.topology.container(site.leader), *PGBACKREST, "stop")
 
-    cure(site, doctor._stopped_archiving)
+    cure(site, doctor_databases.stopped_archiving)
 
 
 def test_drift_is_undone(site):
     site.sql(f"ALTER ROLE {site.cluster.settings.app_user} CREATEDB;")
 
-    cure(site, doctor._drift)
+    cure(site, doctor_databases.drift)
 
 
 def test_extension_is_updated(site):
     base = site.cluster.settings.app_database
     site.sql("CREATE EXTENSION seg SCHEMA public VERSION '1.3';", base)
     try:
-        cure(site, doctor._extensions)
+        cure(site, doctor_schema.extensions)
     finally:
         site.sql("DROP EXTENSION seg;", base)
 
@@ -89,8 +96,8 @@ def test_psql_takes_the_commands_of_the_owner_and_of_the_superuser(site):
         owner.execute("""CREATE SEQUENCE "l'été" MAXVALUE 9; SELECT setval('"l''été"', 8)""")
         owner.execute("ALTER ROLE CURRENT_USER SET default_transaction_isolation = serializable")
         try:
-            cure(site, doctor._serializable)
-            cure(site, doctor._sequences)
+            cure(site, doctor_connections.serializable)
+            cure(site, doctor_sequences.exhausted_sequences)
         finally:
             owner.execute('DROP SEQUENCE "l\'été"')
 
@@ -100,7 +107,11 @@ def test_sessions_are_reused(site, monkeypatch):
 
     def after_a_login():
         site.run("web", "web", "SELECT 1", "pooled_session")
-        return [one for one in advised(site, doctor._frequent_logins) if "Base web " in one.seen]
+        return [
+            one
+            for one in advised(site, doctor_connections.frequent_logins)
+            if "Base web " in one.seen
+        ]
 
     site.apply("databases:\n  web: {}\n")
     [advice] = after_a_login()
@@ -115,7 +126,7 @@ def test_vanished_database_is_given_up(site):
         site.apply("databases:\n  web: {}\n")
     site.sql("DROP DATABASE web WITH (FORCE);")
 
-    cure(site, doctor._lost, "web")
+    cure(site, doctor_databases.lost, "web")
 
 
 @contextmanager
@@ -147,8 +158,8 @@ def test_larger_pool_serves_the_waiting_clients(site):
     settings = site.cluster.settings
     number = settings.pgbouncer_pool_size + 1
     with clients(site, "pooled", number, b"SELECT pg_sleep(600)"):
-        until(lambda: advised(site, doctor._pools))
-        assert "PGBOUNCER_POOL_SIZE" in advised(site, doctor._pools)[0].remedy
+        until(lambda: advised(site, doctor_connections.pools))
+        assert "PGBOUNCER_POOL_SIZE" in advised(site, doctor_connections.pools)[0].remedy
         assert "pg_sleep" in site.task("top")
 
     with (
@@ -157,14 +168,14 @@ def test_larger_pool_serves_the_waiting_clients(site):
     ):
         sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep';"
         until(lambda: int(site.sql(sleeping)) >= number)
-        assert advised(site, doctor._pools) == []
+        assert advised(site, doctor_connections.pools) == []
 
 
 def test_advised_number_of_connections_serves_the_session_clients(site):
     number = pools.session_capacity(site.cluster.topology).ceiling
     with clients(site, "pooled_session", number):
-        [advice] = advised(site, doctor._session_shortage)
+        [advice] = advised(site, doctor_connections.session_shortage)
     name, value = advice.remedy.split()[0].split("=")
 
     with applied(site, name, value), clients(site, "pooled_session", number):
-        assert advised(site, doctor._session_shortage) == []
+        assert advised(site, doctor_connections.session_shortage) == []

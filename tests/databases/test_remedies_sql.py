@@ -5,12 +5,23 @@ Thresholds of time and size are lowered. test_remedies.py has the remedies that 
 
 import re
 import shlex
+import sys
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing.quoting import identifier
-from citadelle.observe import activity, doctor, doctor_locks, notify_queue
+from citadelle.observe import (
+    activity,
+    doctor,
+    doctor_connections,
+    doctor_databases,
+    doctor_locks,
+    doctor_schema,
+    doctor_sequences,
+    doctor_vacuum,
+    notify_queue,
+)
 from tests.databases._remedies import advised, commands, cure, run
 from tests.databases._server import BASE, Server, until
 
@@ -58,8 +69,8 @@ def test_prepared_transaction_is_blamed_and_not_the_standby(server, choice, rows
         )
     )
 
-    assert advised(server, doctor._feedback) == []
-    seen = cure(server, doctor._prepared, choice)
+    assert advised(server, doctor_vacuum.feedback) == []
+    seen = cure(server, doctor_vacuum.prepared, choice)
     assert f"Base {BASE} : la transaction préparée 'l''oubli', de owner, attend depuis" in seen
     assert server.as_owner("SELECT count(*) FROM t") == rows
 
@@ -69,35 +80,35 @@ def test_recent_prepared_transaction_is_named_only_if_it_blocks(server, monkeypa
     server.as_owner(f"{TABLE} {WRITER}; PREPARE TRANSACTION 'a'; BEGIN; PREPARE TRANSACTION 'b'")
     server.hold(WRITER, "transactionid")
 
-    assert "'b'" not in cure(server, doctor._prepared, 1)
+    assert "'b'" not in cure(server, doctor_vacuum.prepared, 1)
     server.sql("ROLLBACK PREPARED 'b'")
 
 
 def test_report_on_a_standby_is_the_first_session_of_top(server, standby):
     report = standby.hold("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
     server.sql(TRANSACTIONS)
-    [advice] = advised(server, doctor._feedback)
+    [advice] = advised(server, doctor_vacuum.feedback)
 
     assert "la plus vieille transaction" in advice.remedy
     assert activity.sessions(standby, "pg2")[0].pid == report
     standby.end(report)
-    until(lambda: not advised(server, doctor._feedback))
+    until(lambda: not advised(server, doctor_vacuum.feedback))
 
 
 def test_abandoned_standby_stops_holding_back_vacuum(server, standby):
     standby.stop()
     server.sql(TRANSACTIONS)
 
-    assert "pg2 retient VACUUM" in cure(server, doctor._feedback)
+    assert "pg2 retient VACUUM" in cure(server, doctor_vacuum.feedback)
 
 
 @pytest.mark.parametrize(("obstacle", "suffix"), [(WRITER, "_ccnew"), (READER, "_ccold")])
 def test_leftovers_of_reindex_are_dropped(server, obstacle, suffix):
     server.as_owner(TABLE)
     before = server.sql(INDEXES)
-    interrupt(server, "REINDEX TABLE CONCURRENTLY public.t", obstacle, doctor._indexes)
+    interrupt(server, "REINDEX TABLE CONCURRENTLY public.t", obstacle, doctor_schema.indexes)
 
-    seen = cure(server, doctor._indexes)
+    seen = cure(server, doctor_schema.indexes)
     assert f"public.i{suffix}" in seen
     assert "pg_toast." in seen
     assert server.sql(INDEXES) == before
@@ -113,9 +124,9 @@ def test_leftovers_of_reindex_are_dropped(server, obstacle, suffix):
 )
 def test_interrupted_creation_or_drop_of_an_index_is_finished(server, statement, choice, left):
     server.as_owner(TABLE)
-    interrupt(server, statement, WRITER, doctor._indexes)
+    interrupt(server, statement, WRITER, doctor_schema.indexes)
 
-    cure(server, doctor._indexes, choice)
+    cure(server, doctor_schema.indexes, choice)
     assert server.sql(INDEXES).count("|t") == left
 
 
@@ -125,17 +136,17 @@ def test_interrupted_creation_or_drop_of_an_index_is_finished(server, statement,
 def test_partitioned_index_is_completed(server, statement):
     server.as_owner(PARTITIONS + statement)
 
-    assert advised(server, doctor._indexes) == []
-    cure(server, doctor._partitioned_indexes)
+    assert advised(server, doctor_schema.indexes) == []
+    cure(server, doctor_schema.partitioned_indexes)
     assert server.sql(INDEXES).count("|t") == 3
 
 
 def test_interrupted_detachment_is_finished(server):
     server.as_owner(PARTITIONS)
     statement = "ALTER TABLE public.p DETACH PARTITION public.p1 CONCURRENTLY"
-    interrupt(server, statement, "BEGIN; TABLE public.p", doctor._detachments)
+    interrupt(server, statement, "BEGIN; TABLE public.p", doctor_schema.detachments)
 
-    assert "public.p1" in cure(server, doctor._detachments)
+    assert "public.p1" in cure(server, doctor_schema.detachments)
 
 
 @pytest.mark.parametrize(
@@ -148,32 +159,32 @@ def test_listener_is_named_before_the_queue_is_full(server, listening, pages):
     server.sql(NOTIFY * pages)
 
     assert f"processus {listener} " in notify_queue.warnings(server, "pg1")[0]
-    assert f"processus {listener} " in cure(server, doctor._notifications)
+    assert f"processus {listener} " in cure(server, doctor_vacuum.notifications)
     assert notify_queue.warnings(server, "pg1") == []
 
 
 def test_no_session_is_to_be_ended_until_the_listener_is_known(server):
     innocent, listener = server.hold("BEGIN"), server.hold("LISTEN c; BEGIN")
     server.sql(NOTIFY * 30)
-    [advice] = advised(server, doctor._notifications)
+    [advice] = advised(server, doctor_vacuum.notifications)
     assert f"processus {listener} " in advice.seen
     assert commands(advice) == []
 
     with pytest.raises(CitadelleError, match="too many notifications"):
         server.sql(NOTIFY * 200)
-    assert f"processus {innocent} " not in cure(server, doctor._notifications)
+    assert f"processus {innocent} " not in cure(server, doctor_vacuum.notifications)
     server.sql(NOTIFY)
 
 
 @pytest.mark.parametrize(
     ("rule", "threshold"),
     [
-        (doctor._transactions, "LONG_TRANSACTION_SECONDS"),
-        (doctor._idle_transactions, "USED_CONNECTIONS"),
+        (doctor_vacuum.transactions, "LONG_TRANSACTION_SECONDS"),
+        (doctor_connections.idle_transactions, "USED_CONNECTIONS"),
     ],
 )
 def test_forgotten_transaction_is_ended(server, monkeypatch, rule, threshold):
-    monkeypatch.setattr(doctor, threshold, 0)
+    monkeypatch.setattr(sys.modules[rule.__module__], threshold, 0)
     server.as_owner(TABLE)
     forgotten = server.hold(WRITER)
     server.hold("DELETE FROM public.t", "transactionid")
@@ -185,23 +196,23 @@ def test_forgotten_transaction_is_ended(server, monkeypatch, rule, threshold):
 def test_locked_catalog_is_released(server):
     server.hold("BEGIN; LOCK pg_class")
 
-    assert "lock timeout" in cure(server, doctor._unexamined)
+    assert "lock timeout" in cure(server, doctor_databases.unexamined)
 
 
 def test_closed_database_is_opened_to_the_superuser_only(server):
     server.sql(f"ALTER DATABASE {identifier(BASE)} ALLOW_CONNECTIONS false", "postgres")
 
-    cure(server, doctor._unexamined)
+    cure(server, doctor_databases.unexamined)
     with pytest.raises(CitadelleError, match="too many connections"):
         run(server, f"--base {shlex.quote(BASE)} --command SELECT")
 
 
 def test_old_databases_are_frozen(server, monkeypatch):
     """Only autovacuum can enter template0, so it gets no command."""
-    monkeypatch.setitem(doctor.AGES, "age", ("transactions", 150, "toute écriture"))
+    monkeypatch.setitem(doctor_vacuum.AGES, "age", ("transactions", 150, "toute écriture"))
     server.sql(TRANSACTIONS)
 
-    assert BASE in cure(server, lambda facts: filter(commands, doctor._wraparound(facts)))
+    assert BASE in cure(server, lambda facts: filter(commands, doctor_vacuum.wraparound(facts)))
 
 
 @pytest.mark.parametrize(("limit", "words"), [(-1, "personne ne le lit"), (0, "a perdu")])
@@ -212,38 +223,46 @@ def test_abandoned_slot_is_dropped(server, monkeypatch, limit, words):
     server.sql("SELECT pg_switch_wal(); CHECKPOINT;" * 2)
     server.sql("ALTER SYSTEM RESET ALL; SELECT pg_reload_conf()")
 
-    assert words in cure(server, doctor._slots)
+    assert words in cure(server, doctor_vacuum.slots)
 
 
 @pytest.mark.parametrize(
     ("rule", "statement", "words"),
     [
-        (doctor._tables, 'CREATE TABLE "T" AS SELECT generate_series(1, 20000)', "jamais"),
+        (doctor_vacuum.tables, 'CREATE TABLE "T" AS SELECT generate_series(1, 20000)', "jamais"),
         (
-            doctor._tables,
+            doctor_vacuum.tables,
             "CREATE TABLE t AS SELECT generate_series(1, 60000); DELETE FROM t",
             "mortes",
         ),
-        (doctor._sequences, "CREATE TABLE t (n serial); SELECT setval('t_n_seq', 2e9::int)", "t.n"),
         (
-            doctor._sequences,
+            doctor_sequences.exhausted_sequences,
+            "CREATE TABLE t (n serial); SELECT setval('t_n_seq', 2e9::int)",
+            "t.n",
+        ),
+        (
+            doctor_sequences.exhausted_sequences,
             "CREATE TABLE t (n int GENERATED ALWAYS AS IDENTITY); "
             "SELECT setval('t_n_seq', 2e9::int)",
             "t.n",
         ),
-        (doctor._sequences, "CREATE SEQUENCE s MAXVALUE 100; SELECT setval('s', 90)", "90 %"),
         (
-            doctor._sequences,
+            doctor_sequences.exhausted_sequences,
+            "CREATE SEQUENCE s MAXVALUE 100; SELECT setval('s', 90)",
+            "90 %",
+        ),
+        (
+            doctor_sequences.exhausted_sequences,
             "CREATE SEQUENCE s INCREMENT -1 MINVALUE -100; SELECT setval('s', -90)",
             "90 %",
         ),
         (
-            doctor._serializable,
+            doctor_connections.serializable,
             "ALTER ROLE owner SET default_transaction_isolation = serializable",
             "Rôle owner",
         ),
         (
-            doctor._serializable,
+            doctor_connections.serializable,
             f"ALTER DATABASE {identifier(BASE)} SET default_transaction_isolation = serializable",
             "Tous les rôles",
         ),
@@ -259,7 +278,7 @@ def test_advised_number_of_connections_is_enough(server):
     def crowd():
         server.sh(r"for n in $(seq 17); do psql -c '\! sleep 300' > /dev/null 2>&1 & done")
         until(lambda: server.sql("SELECT count(datid) > 17 FROM pg_stat_activity") == "t")
-        found = advised(server, doctor._connections)
+        found = advised(server, doctor_connections.connections)
         server.stop()
         return found
 
@@ -274,7 +293,7 @@ def test_advised_number_of_connections_is_enough(server):
 def test_extension_is_named_while_it_is_behind(server):
     server.sql("CREATE EXTENSION pg_trgm SCHEMA public VERSION '1.4'")
 
-    [advice] = advised(server, doctor._extensions)
+    [advice] = advised(server, doctor_schema.extensions)
     assert advice.remedy == f"« invoke db.extension pg_trgm --base {shlex.quote(BASE)} --update »"
     server.sql("ALTER EXTENSION pg_trgm UPDATE")
-    assert advised(server, doctor._extensions) == []
+    assert advised(server, doctor_schema.extensions) == []

@@ -18,7 +18,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.observe import doctor, doctor_facts
+from citadelle.observe import doctor_facts, doctor_layout
 from tests import operator
 from tests.machines import _applications
 from tests.machines._cluster import BACK_SECONDS, invoke, problems, write_machines
@@ -36,7 +36,7 @@ CLIENTS = 5
 def advice(cluster):
     """Return what `doctor` says of the entry points."""
     facts = doctor_facts.read(cluster, Patroni(cluster).require_leader())
-    return [*doctor._single_entries(facts)]
+    return [*doctor_layout.single_entries(facts)]
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.machines.pooled_path import VARIABLE
 from citadelle.model.cluster import Cluster
-from citadelle.observe import doctor, doctor_facts
+from citadelle.observe import doctor_facts, doctor_layout
 from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke
 from tests.operator import change_env
 
@@ -59,5 +59,5 @@ def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
 
     invoke(cluster, "up")
     await_path(cluster, direct)
-    assert [*doctor._tunnelled(doctor_facts.read(Cluster.load(cluster.home), "pg2"))] == []
+    assert [*doctor_layout.tunnelled(doctor_facts.read(Cluster.load(cluster.home), "pg2"))] == []
     ensure_primary(cluster, "pg1")

@@ -39,7 +39,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.deploy import reloadable
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.observe import absence, operations, routes, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status

@@ -22,11 +22,11 @@ from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code, Finding
 from citadelle.model.parsing.schedule import BACKUP_TYPES
-from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.shared import data_paths
+from citadelle.shared import data_paths, thresholds
 from citadelle.shared.repository_layout import STANZA
 
 NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
@@ -55,11 +55,7 @@ PUSH_ERROR, LOG_LINES = re.compile(r"P00 +ERROR: (.+)"), 2000
 # pgBackRest waits a few seconds for each replica that is not up yet.
 OPEN_SECONDS = 300
 REASON_WIDTH = 240
-# A workstation keeps its time less well than a server; the alert HorlogeFausse is stricter.
-SKEW_SECONDS = 60
-
-# A drill is overdue after a month, by which time operators have forgotten the procedure.
-DRILL_OVERDUE = timedelta(days=31)
+SKEW_SECONDS = thresholds.CLOCK_SKEW_SECONDS.warning
 DRILL_ADVICE = "« invoke drill.restore »"
 
 
@@ -124,7 +120,7 @@ def warnings(
     now = now or repository.primary_clock.now()
     age = (now - repository.backups[-1].stop).total_seconds()
     longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
-    if age > (longest + 1) * DAY:
+    if age - longest * DAY > thresholds.BACKUP_DELAY_SECONDS.warning:
         yield f"dernière sauvegarde il y a {int(age // DAY)} jours : « invoke backup.check »"
 
 
@@ -165,17 +161,15 @@ def stray_timeline_warnings(
                 )
 
 
-def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[Problem]:
+def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[Finding]:
     """Yield the nodes on which a backup has read a damaged page."""
     if repository is None:
         return
     for node, file in repository.damaged_nodes.items():
         if node in topology.pg:
-            text = (
-                f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)}) : "
-                f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.DAMAGED, text, node)
+            text = f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)})"
+            remedy = f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/depannage.md)"
+            yield Finding(Code.DAMAGED, text, node, remedy=remedy)
 
 
 def damage_warnings(repository: Repository) -> Iterator[str]:
@@ -427,5 +421,5 @@ def drill_warnings(repository: Repository | None) -> Iterator[str]:
         yield f"le dernier essai de restauration a échoué ({drill.problems[0]}) : {DRILL_ADVICE}"
     elif last:
         age = datetime.now(UTC) - last
-        if age > DRILL_OVERDUE:
+        if age > timedelta(days=thresholds.DRILL_AGE_DAYS.warning):
             yield f"aucun essai de restauration depuis {age.days} jours : {DRILL_ADVICE}"

@@ -8,9 +8,9 @@ from citadelle.backup.repository import Repository
 from citadelle.base.numbers import duration
 from citadelle.model.topology import Topology
 from citadelle.shared.repository_records import CopyStatus
+from citadelle.shared.thresholds import COPY_AGE_SECONDS
 
-# This is the threshold of the CopieEnRetard alert.
-OLD_SECONDS = 3600
+OLD_SECONDS = COPY_AGE_SECONDS.warning
 NAMES = {"sftp": ("le second dépôt", "mirror"), "s3": ("le bucket S3", "s3")}
 
 

@@ -189,19 +189,20 @@ def doctor(
 
     from citadelle.deploy import images
     from citadelle.machines import subnet
+    from citadelle.model.finding import Code, coded
     from citadelle.observe import doctor as doctor_
     from citadelle.observe import doctor_facts, status
-    from citadelle.observe.doctor_advice import Advice, Urgency
 
     with handle_errors():
         cluster = available_cluster()
         seen = status.observe(cluster)
         seen = replace(seen, operations=status.operations_in_progress(cluster, seen))
         if not seen.leader:
-            why = [problem.text for problem in seen.causes or seen.problems()]
+            why = [str(problem) for problem in seen.causes or seen.problems()]
             if not seen.causes:
                 why.append("« invoke up » relance ce qui est arrêté.")
-            why += [*seen.full_disks, *(operation.message for operation in seen.operations)]
+            why += map(str, seen.select(Code.FULL_DISK))
+            why += [operation.message for operation in seen.operations]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
             with messages_to_stderr(when=True), Steps().step("Examen des bases") as report_progress:
@@ -210,13 +211,10 @@ def doctor(
         except CitadelleError as error:
             raise CitadelleError("\n".join(map(str, [*seen.causes, error]))) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()
-        found += [Advice(Urgency.SOON, one) for one in unkept]
-        overlaps = subnet.warnings(cluster, seen.silent)
-        found += [Advice(Urgency.SOON, one) for one in overlaps]
+        found += coded(Code.BACKUP_COPIES, unkept)
+        found += coded(Code.PLACEMENT, subnet.warnings(cluster, seen.silent))
         if json:
-            write_json(
-                {"advice": [vars(one) | {"urgency": one.urgency.name.lower()} for one in found]}
-            )
+            write_json({"advice": [*map(doctor_.as_json, found)]})
         else:
             doctor_.show(found)
 

@@ -14,7 +14,7 @@ from citadelle.base.progress import console, plain, printable
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import write_json
 from citadelle.model.cluster import Cluster
-from citadelle.observe import doctor, doctor_bloat, doctor_disks, doctor_facts, doctor_queries
+from citadelle.observe import doctor, doctor_bloat, doctor_facts, doctor_queries, measured_disks
 from citadelle.observe.doctor_advice import Row
 
 # --json gives the whole text, and every relation.
@@ -73,7 +73,9 @@ def space(cluster: Cluster, *, as_json: bool) -> None:
         _print("Disques")
         for row in disks:
             room = f"{size(row['free'])} libres sur {size(row['bytes'])}"
-            _print(f"  • {row['node']} ({row['content']}) : {room} ; {doctor_disks.forecast(row)}")
+            _print(
+                f"  • {row['node']} ({row['content']}) : {room} ; {measured_disks.forecast(row)}"
+            )
         gain = size(sum(row["wasted"] for row in relations))
         _print("", f"Tables et index au moins à moitié vides : {len(relations)}, pour {gain}")
         for row in relations[:SHOWN_RELATIONS]:
@@ -88,7 +90,7 @@ def _disks(cluster: Cluster, missing: list[str]) -> list[Row]:
         missing.append("Sans supervision, les disques ne sont pas mesurés (docs/supervision.md).")
         return []
     try:
-        disks = doctor_disks.read(cluster)
+        disks = measured_disks.read(cluster)
     except CitadelleError as error:
         missing.append(f"Les disques n'ont pas été lus : {error}")
         return []

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from citadelle.clients import engine
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code, coded
 from citadelle.observe import drift
 
 if TYPE_CHECKING:
@@ -33,4 +34,5 @@ def take(cluster: Cluster) -> Status:
             seen = status.observe(cluster, health, changed)
             notes, by_sql = pending.result()
             unfinished = operations.result()
-    return replace(seen, pending=notes, catalog_drift=by_sql, operations=unfinished)
+    diagnosed = [*seen.diagnosed, *coded(Code.PENDING_CHANGES, notes)]
+    return replace(seen, diagnosed=diagnosed, catalog_drift=by_sql, operations=unfinished)

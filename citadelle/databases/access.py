@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from citadelle.base.progress import printable
 from citadelle.deploy import render
+from citadelle.model.finding import Code, Finding
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import Settings
 
@@ -50,19 +51,25 @@ def parse(s: Settings, output: str) -> dict[str, Refusal]:
     return {name: Refusal(*row) for name, row in sorted(rows.items()) if name in s.databases}
 
 
-def messages(found: Mapping[str, Refusal]) -> Iterator[str]:
-    """Yield the refusals in French, each with the next command."""
+def findings(found: Mapping[str, Refusal]) -> Iterator[Finding]:
+    """Yield the refusals, each with the next command."""
     for name, one in found.items():
+        if one.reason == LOOKUP:
+            continue
         if one.reason == COLLATION:
-            yield printable(
-                f"la base « {name} » est fermée, car ses index de textes suivent l'ordre d'une "
-                "autre version d'ICU ou de la libc : « invoke up » les refait"
+            what = (
+                "est fermée, car ses index de textes suivent l'ordre d'une autre version d'ICU ou "
+                "de la libc"
             )
-        elif one.reason != LOOKUP:
+            remedy = "« invoke up » les refait"
+        else:
             what = REASONS[one.reason].format(role=one.role)
-            yield printable(f"la base « {name} » {what} : « invoke plan » dit quoi faire")
+            remedy = "« invoke plan » dit quoi faire"
+        text = printable(f"la base « {name} » {what}")
+        yield Finding(Code.CLOSED_DATABASE, text, name, remedy=remedy)
     if any(one.reason == LOOKUP for one in found.values()):
-        yield "PgBouncer ne peut plus vérifier les mots de passe : « invoke up » le répare"
+        text = "PgBouncer ne peut plus vérifier les mots de passe"
+        yield Finding(Code.CLOSED_DATABASE, text, remedy="« invoke up » le répare")
 
 
 def application_refusal(s: Settings, found: Mapping[str, Refusal]) -> str:
@@ -74,4 +81,4 @@ def application_refusal(s: Settings, found: Mapping[str, Refusal]) -> str:
     if not s.catalog.writers[database.name][role.name]:
         return printable(f"databases.yml met « {database.name} » en lecture seule")
     own = found.get(database.name)
-    return next(messages({database.name: own})) if own and own.reason != LOOKUP else ""
+    return str(next(findings({database.name: own}))) if own and own.reason != LOOKUP else ""

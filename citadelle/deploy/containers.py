@@ -9,7 +9,7 @@ from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy.placement import is_leftover
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import Problem, ProblemKind
+from citadelle.model.finding import Code, Finding
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Machine
 
@@ -128,14 +128,14 @@ def failed_to_start(topology: Topology, found: Found) -> list[str]:
     return [name for name in _down(topology, found) if found[name].error]
 
 
-def without_disk(found: Found) -> list[Problem]:
+def without_disk(found: Found) -> list[Finding]:
     """Return a problem for each node that could not start because a disk is missing."""
     problems = []
     for name, container in found.items():
         is_node = "-" not in name
         if is_node and not container.running and (disk := engine.unmounted(container.error)):
             text = f"{name} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
-            problems.append(Problem(ProblemKind.MISSING_DISK, text, name))
+            problems.append(Finding(Code.MISSING_DISK, text, name))
     return problems
 
 

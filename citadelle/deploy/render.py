@@ -21,6 +21,7 @@ from citadelle.model.parsing import passwords, quoting
 from citadelle.model.settings import tuning
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Container, Role
+from citadelle.shared import thresholds
 
 # For each role: the file in /etc/citadelle and its template below config/.
 TEMPLATES = {
@@ -123,6 +124,7 @@ def _environment() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
+    found.globals["thresholds"] = thresholds
     found.filters.update(pgpass=passwords.pgpass, userlist=passwords.userlist)
     for quote in (quoting.identifier, quoting.literal, quoting.entry, quoting.pooler_value):
         found.filters[quote.__name__] = quote

@@ -21,7 +21,7 @@ from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import RESTORED, RESTORING, SITE_LOST, Keys, Member
 from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
-from citadelle.model.problem import Problem, ProblemKind
+from citadelle.model.finding import Code, Finding
 from citadelle.model.topology import Topology
 from citadelle.observe import disks
 from citadelle.shared.data_paths import PGDATA
@@ -31,8 +31,11 @@ from citadelle.shared.etcd_keys import HEALTH, QUARANTINE
 # `up` writes this to /sync while it looks for the most advanced node, so that Patroni promotes
 # none.
 NOBODY = "(personne)"
-PAUSED = "personne n'est promu, Patroni est en pause : « invoke patronictl --arguments resume »"
-ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve le primaire"
+ETCD_LOST = Finding(
+    Code.ETCD_LOST,
+    "etcd a perdu ses données",
+    remedy="« invoke up » le refait, et retrouve le primaire",
+)
 
 LOG_LINES, ERROR_WIDTH = 400, 240
 # Two minutes of log are enough for a running container: PostgreSQL is restarted every few seconds.
@@ -104,58 +107,54 @@ FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days'
 UNREADABLE = f"find -L {PGDATA} -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
 
 
-def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
+def causes(topology: Topology, keys: Keys) -> Iterator[Finding]:
     """Yield the problems recorded in etcd that need an operator."""
-    if why := nobody_promoted(topology, keys):
-        yield Problem(ProblemKind.NO_PRIMARY, why)
+    if unpromoted := nobody_promoted(topology, keys):
+        yield unpromoted
     if keys.json(f"{HEALTH}{keys.texts.get('leader')}").get("commits_blocked"):
-        yield Problem(ProblemKind.COMMITS_BLOCKED, COMMITS_BLOCKED)
+        yield Finding(Code.COMMITS_BLOCKED, COMMITS_BLOCKED)
     yield from quarantined(topology, keys)
     yield from _unfit_standbys(topology, keys)
     yield from _stale_replicas(topology, keys)
     for node in topology.pg:
         health = keys.json(HEALTH + node)
         if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
-            text = f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
-            yield Problem(ProblemKind.STALLED, text, node)
+            remedy = f"voyez sa machine, puis « invoke restart {node} »"
+            yield Finding(Code.STALLED, f"{node} est bloqué, {why}", node, remedy=remedy)
         if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
-            text = (
-                f"{node} : les nouvelles connexions attendent un verrou, {why}. Attendez sa fin, "
-                "ou terminez ce processus (docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.STALLED, text, node)
+            text = f"{node} : les nouvelles connexions attendent un verrou, {why}."
+            remedy = "Attendez sa fin, ou terminez ce processus (docs/depannage.md)"
+            yield Finding(Code.STALLED, text, node, remedy=remedy)
         if why := health.get("refused", ""):
-            text = (
-                f"{node} n'ouvre plus de session ({why}) : il se répare seul ; sinon « invoke "
-                f"node.rebuild {node} »"
-            )
-            yield Problem(ProblemKind.DAMAGED, text, node)
+            text = f"{node} n'ouvre plus de session ({why})"
+            remedy = f"il se répare seul ; sinon « invoke node.rebuild {node} »"
+            yield Finding(Code.DAMAGED, text, node, remedy=remedy)
         if refusal := refused_setting(topology, keys, node):
-            yield Problem(ProblemKind.STARTUP_FAILURE, refusal, node)
+            yield refusal
         elif why := health.get("repair_blocked", ""):
             # The monitor copies the node itself once it has evidence against the data.
-            text = (
-                f"{node} ne se répare pas seul : {why}. La cause levée, il reprend "
-                "(docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.DAMAGED, text, node)
+            text = f"{node} ne se répare pas seul : {why}."
+            remedy = "La cause levée, il reprend (docs/depannage.md)"
+            yield Finding(Code.REPAIR_BLOCKED, text, node, remedy=remedy)
         if keys.damaged(node):
             first = "« invoke switchover » et " if keys.texts.get("leader") == node else ""
-            text = (
-                f"{node} a des pages abîmées (sommes de contrôle fausses : "
-                f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
-                f"« invoke node.rebuild {node} » (docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.DAMAGED, text, node)
+            failures = health["checksum_failures"]
+            text = f"{node} a des pages abîmées (sommes de contrôle fausses : {failures})"
+            remedy = f"vérifiez son disque, puis {first}{_rebuild(node)}"
+            yield Finding(Code.DAMAGED, text, node, remedy=remedy)
 
 
-def refused_setting(topology: Topology, keys: Keys, node: str) -> str:
-    """Say, in French, which line keeps a node from starting, and how to mend it; else nothing."""
+def _rebuild(node: str) -> str:
+    return f"« invoke node.rebuild {node} » (docs/depannage.md)"
+
+
+def refused_setting(topology: Topology, keys: Keys, node: str) -> Finding | None:
+    """Return which line keeps a node from starting, if one does."""
     health = keys.json(HEALTH + node)
     if not (line := int(health.get("refused_line", 0))):
-        return ""
-    cause = printable(health.get("repair_blocked", ""))
-    return f"{node} ne démarre pas : {cause}. {disable_line(topology, node, line)}"
+        return None
+    text = f"{node} ne démarre pas : {printable(health.get('repair_blocked', ''))}."
+    return Finding(Code.STARTUP_FAILURE, text, node, remedy=disable_line(topology, node, line))
 
 
 def disable_line(topology: Topology, node: str, line: int) -> str:
@@ -166,77 +165,79 @@ def disable_line(topology: Topology, node: str, line: int) -> str:
     )
 
 
-def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
+def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Finding]:
     """Yield why a standby is kept from being synchronous (docker/monitor/eligibility.py)."""
     primary = keys.texts.get("leader")
     verdict = keys.json(f"{HEALTH}{primary}")
     has_standby = keys.json("sync").get("sync_standby")
+    damaged = "car il a des pages abîmées"
     for node in topology.pg:
         if keys.json(f"members/{node}").get("replication_state") != PatroniState.STREAMING:
             continue
+        remedy = ""
         if node in verdict.get("replaced", ()):
-            text = (
-                f"{node} laisse la place de réplica synchrone à un nœud sain, car il a des pages "
-                f"abîmées : « invoke node.rebuild {node} » (docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+            text = f"{node} laisse la place de réplica synchrone à un nœud sain, {damaged}"
+            remedy = _rebuild(node)
         elif node in verdict.get("nofailover", ()):
-            text = (
-                f"{node} reste synchrone, mais un nœud sain serait promu avant lui, car il a des "
-                f"pages abîmées : « invoke node.rebuild {node} » (docs/depannage.md)"
-            )
-            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+            text = f"{node} reste synchrone, mais un nœud sain serait promu avant lui, {damaged}"
+            remedy = _rebuild(node)
         elif why := verdict.get("excluded", {}).get(node):
-            text = (
-                f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "
-                "seul ; si cela dure, voyez son réseau et son disque (docs/failover.md)"
+            text = f"{node} a cédé sa place de réplica synchrone : {printable(why)}."
+            remedy = (
+                "Il la reprendra seul ; si cela dure, voyez son réseau et son disque "
+                "(docs/failover.md)"
             )
-            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
         elif node in verdict.get("behind", ()) and topology.sync_priority(node) and not has_standby:
             text = (
                 f"{node} rattrape son retard, et deviendra ensuite synchrone. D'ici là, les "
                 f"nouvelles écritures n'ont qu'une seule copie, sur {primary}"
             )
-            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+        else:
+            continue
+        yield Finding(Code.UNFIT_STANDBY, text, node, remedy=remedy)
 
 
-def _stale_replicas(topology: Topology, keys: Keys) -> Iterator[Problem]:
+def _stale_replicas(topology: Topology, keys: Keys) -> Iterator[Finding]:
     """Yield the running replicas that are kept from serving reads (docker/monitor/stale.py)."""
     primary = keys.texts.get("leader")
     stale = keys.json(f"{HEALTH}{primary}").get("stale", ())
     for node in topology.pg:
         if node in stale and keys.json(f"members/{node}").get("state") == PatroniState.RUNNING:
-            text = (
-                f"{node} ne sert plus de lectures : il ne reçoit plus ce que {primary} écrit. Il "
-                f"reprendra seul ; si cela dure, voyez son réseau et « invoke logs --node {node} »"
+            text = f"{node} ne sert plus de lectures : il ne reçoit plus ce que {primary} écrit."
+            remedy = (
+                "Il reprendra seul ; si cela dure, voyez son réseau et "
+                f"« invoke logs --node {node} »"
             )
-            yield Problem(ProblemKind.NOT_REPLICATING, text, node)
+            yield Finding(Code.NOT_REPLICATING, text, node, remedy=remedy)
 
 
-def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
+def repairs(topology: Topology, keys: Keys) -> Iterator[Finding]:
     """Yield warnings on self-repairs, stalled replay, cancelled statements and strict mode."""
     suspended = keys.json("config").get("synchronous_mode_strict") is False
     if suspended and topology.settings.synchronous_strict == "oui":
-        yield (
-            "SYNCHRONOUS_STRICT est suspendu, et les commits n'ont qu'une copie : il reprendra dès "
-            "qu'un réplica sera synchrone"
+        text = "SYNCHRONOUS_STRICT est suspendu, et les commits n'ont qu'une copie"
+        yield Finding(
+            Code.SINGLE_COPY, text, remedy="il reprendra dès qu'un réplica sera synchrone"
         )
     for node in topology.pg:
         health = keys.json(HEALTH + node)
         if health.get("repair") and not health.get("repair_blocked"):
-            yield f"{node} se répare seul : {health['repair']}"
+            yield Finding(Code.SELF_REPAIR, f"{node} se répare seul : {health['repair']}", node)
         if blocker := health.get("replay_blocker"):
             pid = int(blocker["pid"])
-            yield printable(
+            text = printable(
                 f"{node} : le rejeu du WAL est bloqué, sans doute par le pid {pid} "
-                f"({blocker['session']}). Attendez sa fin, ou lancez « invoke psql --path "
-                f"superuser --node {node} --command 'SELECT pg_terminate_backend({pid})' »"
+                f"({blocker['session']})."
             )
+            remedy = (
+                f"Attendez sa fin, ou lancez « invoke psql --path superuser --node {node} "
+                f"--command 'SELECT pg_terminate_backend({pid})' »"
+            )
+            yield Finding(Code.BLOCKED_REPLAY, text, node, remedy=remedy)
         if what := health.get("cancelled"):
-            yield (
-                f"{node} : {what}, et bloquait toute nouvelle connexion. Il a été annulé : "
-                "relancez-le à la fin de cette transaction"
-            )
+            text = f"{node} : {what}, et bloquait toute nouvelle connexion. Il a été annulé"
+            remedy = "relancez-le à la fin de cette transaction"
+            yield Finding(Code.INCIDENT, text, node, remedy=remedy)
 
 
 def last_failover(keys: Keys) -> dict[str, str] | None:
@@ -264,60 +265,63 @@ def lost_sites(topology: Topology, states: Mapping[str, str]) -> dict[str, list[
     return lost if alive else {}
 
 
-def lost_site_advice(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> str:
-    """Return the advice for a lost site."""
+def lost_site(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> Finding:
+    """Return the finding for a lost site."""
     preferred, seen = name == topology.preferred_datacenter, f"le centre {name} ne répond plus"
     if leader:
         back = "après « invoke dr.promote », « invoke dr.failback » ; sinon " if preferred else ""
-        return f"{seen} ; {leader} sert sans lui. À son retour : {back}« invoke up »"
+        remedy = f"À son retour : {back}« invoke up »"
+        return Finding(Code.LOST_SITE, f"{seen} ; {leader} sert sans lui.", remedy=remedy)
     command = "dr.promote" if preferred and not quorum else "failover"
-    return (
-        f"{seen}, et personne n'écrit. S'il est perdu, « invoke {command} --plan » dit ce que "
-        "coûterait de s'en passer ; sinon, rallumez-le (docs/pra.md)"
+    remedy = (
+        f"S'il est perdu, « invoke {command} --plan » dit ce que coûterait de s'en passer ; sinon, "
+        "rallumez-le (docs/pra.md)"
     )
+    return Finding(Code.LOST_SITE, f"{seen}, et personne n'écrit.", remedy=remedy)
 
 
-def quarantined(topology: Topology, keys: Keys) -> Iterator[Problem]:
+def quarantined(topology: Topology, keys: Keys) -> Iterator[Finding]:
     """Yield a problem for each node in quarantine that is present."""
     for node in topology.pg:
         reason = keys.texts.get(QUARANTINE + node)
         if reason is None or not topology.is_present(node):
             continue
         if reason.startswith((RESTORING, RESTORED)):
-            text = (
-                f"{node} a manqué une restauration, et reste arrêté : une fois celle-ci finie, "
-                "« invoke up » met ses données de côté et le recopie"
-            )
+            text = f"{node} a manqué une restauration, et reste arrêté"
+            remedy = "une fois celle-ci finie, « invoke up » met ses données de côté et le recopie"
         elif reason == SITE_LOST:
-            text = (
-                f"{node} est en quarantaine depuis « invoke dr.promote » : « invoke dr.failback » "
-                "garde une copie de ses écritures non répliquées, puis le remet en service"
+            text = f"{node} est en quarantaine depuis « invoke dr.promote »"
+            remedy = (
+                "« invoke dr.failback » garde une copie de ses écritures non répliquées, puis le "
+                "remet en service"
             )
         else:
             text = (
                 f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
-                f"écritures que le primaire n'a pas (docs/depannage.md). « invoke node.rebuild "
-                f"{node} » les efface et le remet en service"
+                "écritures que le primaire n'a pas (docs/depannage.md)."
             )
-        yield Problem(ProblemKind.QUARANTINE, text, node)
+            remedy = f"« invoke node.rebuild {node} » les efface et le remet en service"
+        yield Finding(Code.QUARANTINE, text, node, remedy=remedy)
 
 
-def nobody_promoted(topology: Topology, keys: Keys) -> str:
-    """Return why Patroni will promote no node; it is empty if there is or will be a primary."""
+def nobody_promoted(topology: Topology, keys: Keys) -> Finding | None:
+    """Return why Patroni will promote no node, or None if there is or will be a primary."""
     if "leader" in keys.texts or not keys.complete:
-        return ""
+        return None
     if keys.json("config").get("pause"):
-        return PAUSED
+        text = "personne n'est promu, Patroni est en pause"
+        return Finding(Code.PATRONI_PAUSED, text, remedy="« invoke patronictl --arguments resume »")
     if keys.complete == [NOBODY]:
         return ETCD_LOST
     allowed = (node for node in topology.pg if node in keys.complete and topology.priority(node))
     if any(keys.json(f"members/{node}").get("state") == PatroniState.RUNNING for node in allowed):
-        return ""
+        return None
     names = " ou ".join(keys.complete)
-    return (
-        f"personne n'est promu : seul {names} a toutes les écritures acquittées, et ne tourne pas. "
-        "Relancez-le (« invoke up ») ; s'il est perdu, « invoke failover --plan » dit ce que "
-        "coûterait la promotion d'un autre"
+    return Finding(
+        Code.NO_PRIMARY,
+        f"personne n'est promu : seul {names} a toutes les écritures acquittées, et ne tourne pas.",
+        remedy="Relancez-le (« invoke up ») ; s'il est perdu, « invoke failover --plan » dit ce "
+        "que coûterait la promotion d'un autre",
     )
 
 
@@ -375,7 +379,7 @@ def remedy_for(error: str, node: str, *, has_data: bool, container: str = "") ->
 
 def startup_failures(
     topology: Topology, states: Mapping[str, str], inspected: Mapping[str, engine.Container]
-) -> Iterator[Problem]:
+) -> Iterator[Finding]:
     """Yield, for each container that fails by itself, its error and the remedy."""
     for container in topology.containers:
         name, node = container.name, container.node
@@ -383,22 +387,21 @@ def startup_failures(
             continue
         state = inspected[name]
         if state.oom_killed and not state.running:
-            text = f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
-            yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
+            text = f"{name} a été tué faute de mémoire"
+            remedy = "« invoke tune », puis « invoke up »"
+            yield Finding(Code.STARTUP_FAILURE, text, name, remedy=remedy)
         # This leaves out containers that were stopped, killed or paused.
         elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
             since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
             if error := _logged_error(topology, name, since):
                 has_data, full = name in (*topology.pg, *topology.etcd), topology.container(name)
-                advice = remedy_for(error, node, has_data=has_data, container=str(full))
-                text = f"{name} ne démarre pas ({error}) : {advice}"
-                yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
+                remedy = remedy_for(error, node, has_data=has_data, container=str(full))
+                text = f"{name} ne démarre pas ({error})"
+                yield Finding(Code.STARTUP_FAILURE, text, name, remedy=remedy)
             elif state.status == "restarting":
-                text = (
-                    f"{name} s'arrête dès son démarrage (code {state.exit_code}) : "
-                    f"« invoke logs --node {name} »"
-                )
-                yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
+                text = f"{name} s'arrête dès son démarrage (code {state.exit_code})"
+                remedy = f"« invoke logs --node {name} »"
+                yield Finding(Code.STARTUP_FAILURE, text, name, remedy=remedy)
 
 
 def _logged_error(topology: Topology, name: str, since: str) -> str:
@@ -419,21 +422,22 @@ def _primary_rows(topology: Topology, leader: str, sql: str) -> list[Any]:
 
 def blocking_transactions(
     topology: Topology, leader: str, starting: Sequence[str]
-) -> Iterator[Problem]:
+) -> Iterator[Finding]:
     """Yield the transactions that these replicas wait for."""
     subject = starting[0] if len(starting) == 1 else ""
     for pid, _, database, role, seconds in _primary_rows(topology, leader, OVERFLOWED)[:MAX_SHOWN]:
         text = printable(
             f"{', '.join(starting)} attend, pour s'ouvrir, la fin d'une transaction de plus de 64 "
             f"savepoints sur {leader} : base {database}, rôle {role}, depuis {duration(seconds)}, "
-            f"pid {pid}. Attendez-la, ou terminez-la (« invoke top »)"
+            f"pid {pid}."
         )
-        yield Problem(ProblemKind.NOT_REPLICATING, text, subject)
+        remedy = "Attendez-la, ou terminez-la (« invoke top »)"
+        yield Finding(Code.NOT_REPLICATING, text, subject, remedy=remedy)
 
 
 def accounts(
     topology: Topology, leader: str | None, seconds: float = QUERY_SECONDS
-) -> tuple[dict[str, access.Refusal] | None, list[str]]:
+) -> tuple[dict[str, access.Refusal] | None, list[Finding]]:
     """Return the databases that refuse their accounts, and warnings on passwords that expire.
 
     The first is None if the primary does not answer.
@@ -449,7 +453,7 @@ def accounts(
     return access.parse(s, refusals), _expiry_warnings(topology, json.loads(expiring))
 
 
-def _expiry_warnings(topology: Topology, rows: Sequence[tuple[str, float | str]]) -> list[str]:
+def _expiry_warnings(topology: Topology, rows: Sequence[tuple[str, float | str]]) -> list[Finding]:
     found, now = [], datetime.now(UTC)
     for role, seconds in rows:
         end = datetime.fromtimestamp(max(float(seconds), 0), UTC)
@@ -457,12 +461,13 @@ def _expiry_warnings(topology: Topology, rows: Sequence[tuple[str, float | str]]
         state = f"expire le {day}"
         if end <= now:
             state = f"a expiré le {day}, d'où « SASL authentication failed »"
-        advice = "changez expires dans databases.yml, puis « invoke up »"
-        found.append(printable(f"le rôle {role} {state} : {advice}"))
+        remedy = "changez expires dans databases.yml, puis « invoke up »"
+        text = printable(f"le rôle {role} {state}")
+        found.append(Finding(Code.EXPIRING_ROLE, text, role, remedy=remedy))
     return found
 
 
-def unreadable_files(topology: Topology, leader: str) -> list[Problem]:
+def unreadable_files(topology: Topology, leader: str) -> list[Finding]:
     """Return the unreadable files that would fail a copy or a backup of the primary."""
     script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"
     container = topology.container(leader)
@@ -474,7 +479,8 @@ def unreadable_files(topology: Topology, leader: str) -> list[Problem]:
     for line in output.splitlines():
         text = (
             f"{leader} ne peut pas lire {printable(line.partition(' ')[2])}, dans ses données : ni "
-            "sauvegarde, ni copie, ni pg_rewind. Sortez-en ce fichier, ou corrigez ses droits"
+            "sauvegarde, ni copie, ni pg_rewind."
         )
-        problems.append(Problem(ProblemKind.DAMAGED, text, leader))
+        remedy = "Sortez-en ce fichier, ou corrigez ses droits"
+        problems.append(Finding(Code.UNREADABLE_FILE, text, leader, remedy=remedy))
     return problems

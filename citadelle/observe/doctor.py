@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 
 from rich.markup import escape
 
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, printable
 from citadelle.model.drift import Effect
+from citadelle.model.finding import Code, Finding
 from citadelle.observe import (
     doctor_bloat,
     doctor_connections,
     doctor_databases,
-    doctor_disks,
     doctor_layout,
     doctor_locks,
     doctor_memory,
@@ -23,51 +22,55 @@ from citadelle.observe import (
     doctor_sequences,
     doctor_vacuum,
 )
-from citadelle.observe.doctor_advice import Advice, Facts, Urgency
+from citadelle.observe.doctor_advice import Facts
 from citadelle.observe.snapshot import Status
 
-HEADINGS = {
-    Urgency.NOW: "[red]Tout de suite[/]",
-    Urgency.SOON: "[yellow]Bientôt[/]",
-    Urgency.LATER: "À l'occasion",
-}
+HEADINGS = {"now": "[red]Tout de suite[/]", "soon": "[yellow]Bientôt[/]", "later": "À l'occasion"}
 
 
-def advise(status: Status, facts: Facts) -> list[Advice]:
-    """Return every piece of advice, most urgent first."""
-    found = [Advice(Urgency.NOW, problem) for problem in status.summary()]
-    # `status` only counts this drift; here each one gets its own advice.
-    rest = replace(status, runtime_drift=[])
-    found += [Advice(Urgency.SOON, warning) for warning in rest.warnings()]
+def advise(status: Status, facts: Facts) -> list[Finding]:
+    """Return the findings of `status` and those of the rules, the worst first."""
+    # `status` only counts this drift; here each one gets its own finding.
+    found = [one for one in status.report() if one.code is not Code.DRIFT_COUNT]
     lesser = [{"drift": one} for one in status.runtime_drift if one.effect is not Effect.CLOSES]
     facts = facts | {"drift": [*facts["drift"], *lesser]}
-    found += [advice for rule in RULES for advice in rule(facts)]
+    found += [finding for rule in RULES for finding in rule(facts)]
     found += doctor_layout.unused_second_copy(status)
     found += doctor_layout.single_monitoring_site(status)
-    return sorted(found, key=lambda advice: advice.urgency)
+    return sorted(found, key=lambda finding: finding.severity)
 
 
-def show(found: list[Advice]) -> None:
-    """Print the advice grouped by urgency, with control characters in names escaped."""
+def show(found: list[Finding]) -> None:
+    """Print the findings grouped by urgency, with control characters in names escaped."""
     for urgency, heading in HEADINGS.items():
-        if chosen := [advice for advice in found if advice.urgency == urgency]:
+        if chosen := [finding for finding in found if finding.severity.urgency == urgency]:
             console.print(f"\n{heading}")
-        for advice in chosen:
-            show_one(advice)
+        for finding in chosen:
+            show_one(finding)
     looked = f"{quantity(len(RULES), 'règle')} et l'état du cluster regardés"
     console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
 
 
-def show_one(advice: Advice) -> None:
-    """Print one piece of advice."""
-    lines = [f"  • {advice.seen}"]
-    lines += [f"    {advice.reason}"] if advice.reason else []
-    lines += [f"    → {advice.remedy}"] if advice.remedy else []
+def show_one(finding: Finding) -> None:
+    """Print one finding."""
+    lines = [f"  • {finding.text}"]
+    lines += [f"    {finding.reason}"] if finding.reason else []
+    lines += [f"    → {finding.remedy}"] if finding.remedy else []
     # Let the terminal wrap the lines, so that a command can be copied in one piece.
     console.print(escape("\n".join(map(printable, lines))), soft_wrap=True)
 
 
-RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
+def as_json(finding: Finding) -> dict[str, str]:
+    """Return the stable interface documented in docs/scripts.md."""
+    return {
+        "urgency": finding.severity.urgency,
+        "seen": finding.text,
+        "reason": finding.reason,
+        "remedy": finding.remedy,
+    }
+
+
+RULES: tuple[Callable[[Facts], Iterator[Finding]], ...] = (
     doctor_databases.lost,
     doctor_databases.drift,
     doctor_databases.stopped_archiving,
@@ -84,7 +87,6 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     doctor_vacuum.wraparound,
     doctor_vacuum.slots,
     doctor_vacuum.feedback,
-    doctor_databases.imports,
     doctor_vacuum.transactions,
     doctor_connections.connections,
     doctor_connections.pools,
@@ -94,7 +96,6 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     doctor_layout.single_entries,
     doctor_connections.session_needs,
     doctor_connections.serializable,
-    doctor_disks.filling_disks,
     doctor_vacuum.tables,
     doctor_bloat.bloat,
     doctor_schema.indexes,

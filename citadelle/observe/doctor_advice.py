@@ -1,36 +1,22 @@
-"""What the rules of `invoke doctor` read, and what they return."""
+"""What the rules of `invoke doctor` read."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from enum import IntEnum
 from typing import Any
+
+from citadelle.shared import thresholds
 
 Row = dict[str, Any]
 # This maps the name of each query to its rows.
 Facts = dict[str, list[Row]]
 
-WAITING_SECONDS = 1
 
-
-class Urgency(IntEnum):
-    """How soon the operator should act."""
-
-    NOW = 0
-    SOON = 1
-    LATER = 2
-
-
-@dataclass(frozen=True)
-class Advice:
-    """An observation, its consequence and its remedy, all in French."""
-
-    urgency: Urgency
-    seen: str
-    reason: str = ""
-    remedy: str = ""
+def waiting_pools(facts: Facts) -> list[Row]:
+    """Return the pools whose clients wait."""
+    seconds = thresholds.POOL_WAIT_SECONDS.warning
+    return [row for row in facts["pools"] if int(row["maxwait"]) >= seconds]
 
 
 def full_pools(facts: Facts) -> set[str]:
     """Return the databases whose clients wait at a pooler."""
-    return {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
+    return {row["base"] for row in waiting_pools(facts)}

@@ -7,20 +7,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from citadelle.base.numbers import quantity, size
-from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
+from citadelle.model.finding import Code, Finding
+from citadelle.observe.doctor_advice import Facts, Row
 from citadelle.observe.remedies import as_superuser
+from citadelle.shared import thresholds
 
 QUERY = Path(__file__).with_suffix(".sql").read_text(encoding="utf-8")
-# A B-tree that is filled in random order leaves a third of its pages empty, and does so again after
-# a REINDEX.
-WASTED_SHARE = 0.5
 WASTED_BYTES = 20_000_000
 SHOWN = 5
 
 
 def bloated(rows: list[Row]) -> list[Row]:
     """Return the relations that are at least half empty, the largest gain first."""
-    found = [row for row in rows if (row["wasted"] or 0) >= WASTED_SHARE * row["bytes"]]
+    share = thresholds.BLOAT_PERCENT.notice / 100
+    found = [row for row in rows if (row["wasted"] or 0) >= share * row["bytes"]]
     return sorted(found, key=lambda row: -row["wasted"])
 
 
@@ -37,7 +37,7 @@ def unknown(rows: list[Row]) -> list[str]:
     ]
 
 
-def describe(row: Row) -> Advice:
+def describe(row: Row) -> Finding:
     """Return the advice for one relation. Both remedies run its expressions as its owner."""
     needed = size(row["bytes"] - row["wasted"])
     if row["is_index"]:
@@ -49,16 +49,17 @@ def describe(row: Row) -> Advice:
             "pendant un arrêt de l'application, car lectures et écritures attendront, et avec "
             f"{needed} libres plus la place de ses index"
         )
-    return Advice(
-        Urgency.LATER,
+    return Finding(
+        Code.BLOAT,
         f"Base {row['base']}, {kind} {row['name']} : environ {size(row['wasted'])} vides sur "
         f"{size(row['bytes'])}",
+        row["base"],
         "VACUUM garde cette place pour de nouvelles lignes, et ne la rend pas au disque.",
         f"{cost} : {as_superuser(sql, row['base'])}",
     )
 
 
-def bloat(facts: Facts) -> Iterator[Advice]:
+def bloat(facts: Facts) -> Iterator[Finding]:
     """Name the largest gains; `doctor --space` lists the others."""
     for row in bloated(facts["bloat"])[:SHOWN]:
         if row["wasted"] >= WASTED_BYTES:

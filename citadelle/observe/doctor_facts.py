@@ -9,8 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Mapping
 
-from citadelle.base.call_log import ignoring
-from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
 from citadelle.databases import (
     declared,
@@ -21,13 +19,11 @@ from citadelle.databases import (
     replica_identity,
     state,
 )
-from citadelle.databases.imports import workers
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.topology import Topology
 from citadelle.observe import (
     doctor_bloat,
-    doctor_disks,
     doctor_locks,
     doctor_sequences,
     notify_queue,
@@ -68,15 +64,6 @@ SERVER = {
         SELECT slot_name AS name, active, wal_status AS status,
             pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint AS bytes
         FROM pg_replication_slots WHERE NOT temporary""",
-    # An apply worker that hits an error restarts every five seconds.
-    "arrivals": """
-        SELECT d.datname AS name, coalesce(w.last_msg_receipt_time IS NOT NULL
-            AND (e.apply_error_count = 0 OR a.backend_start < now() - interval '30 s'), false)
-            AS follows
-        FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
-            JOIN pg_stat_subscription_stats e ON e.subid = s.oid
-            LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.worker_type = 'apply'
-            LEFT JOIN pg_stat_activity a ON a.pid = w.pid""",
     "transactions": """
         SELECT pid, usename AS name, datname AS base, state, coalesce(age(backend_xid), 0) AS age,
             extract(epoch FROM now() - xact_start)::bigint AS seconds
@@ -249,10 +236,6 @@ def read(cluster: Cluster, primary: str, report: Callable[[str], None] = lambda 
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
     for row in (*found["slots"], *found["feedback"]):
         row.update(node=row["name"] in cluster.pg, declared=row["name"] in own)
-    # The first copy of a table may fail while the apply worker is well.
-    stalled = workers.stalled(topology, primary)
-    for row in found["arrivals"]:
-        row["follows"] = row["follows"] and row["name"] not in stalled
     found["drift"] = [{"drift": one} for one in drift.read(topology, primary)]
     found["stopped"] = [{"text": text} for text in pgbackrest.stopped(topology, cluster.pg)]
     found["pools"] = list(pooling.pool_rows(cluster))
@@ -266,10 +249,6 @@ def read(cluster: Cluster, primary: str, report: Callable[[str], None] = lambda 
     for row in found["libraries"]:
         found["lost"].append({"text": extensions.broken_message(s, row["base"], row["name"])})
     found["put_aside"] = [{"node": node} for node in restore_state.keeping_former(cluster)]
-    found["disks"] = []
-    if topology.present(topology.watch):
-        with ignoring(CitadelleError):  # `status` says that the monitoring gives no measure
-            found["disks"] = doctor_disks.read(cluster)
     return found
 
 

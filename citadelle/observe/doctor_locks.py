@@ -6,10 +6,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from citadelle.base.numbers import duration, quantity
+from citadelle.model.finding import Code, Finding, Severity
 from citadelle.observe import remedies
-from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency, full_pools
+from citadelle.observe.doctor_advice import Facts, Row, full_pools
+from citadelle.shared import thresholds
 
-LOCK_WAIT_SECONDS = 10
 SHOWN_QUEUES = 5
 # `pg_blocking_pids` gives this PID to a prepared transaction.
 PREPARED = 0
@@ -92,23 +93,25 @@ def _behind(heads: Iterable[int], followers: Followers, skipped: Collection[int]
 def long_waits(facts: Facts) -> list[Row]:
     """Return the queues that have lasted, or because of which clients wait at a pooler."""
     full = full_pools(facts)
-    rows = facts["blockers"]
-    return [row for row in rows if row["seconds"] >= LOCK_WAIT_SECONDS or row["base"] in full]
+    seconds = thresholds.LOCK_WAIT_SECONDS.warning
+    return [row for row in facts["blockers"] if row["seconds"] >= seconds or row["base"] in full]
 
 
-def blockers(facts: Facts) -> Iterator[Advice]:
+def blockers(facts: Facts) -> Iterator[Finding]:
     """Name the head of each queue."""
     for row in long_waits(facts)[:SHOWN_QUEUES]:
         # A prepared transaction has its own rule, which says how to end it.
         if row["pid"] == PREPARED and not row["statements"]:
             continue
         is_urgent = row["stopped"] > 1 or row["base"] in full_pools(facts)
-        yield Advice(
-            Urgency.NOW if is_urgent else Urgency.SOON,
+        yield Finding(
+            Code.LOCK_QUEUE,
             f"Base {row['base']} : {_head(row)} retient {quantity(row['sessions'], 'session')} "
             f"par un verrou, depuis {duration(row['seconds'])}",
+            row["base"],
             _reason(row),
             _remedy(row),
+            graded=Severity.URGENT if is_urgent else Severity.WARNING,
         )
 
 

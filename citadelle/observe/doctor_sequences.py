@@ -9,9 +9,11 @@ from pathlib import Path
 
 from citadelle.base.numbers import count, quantity
 from citadelle.databases.every_database import Answers
+from citadelle.model.finding import Code, Finding, Severity, grade
 from citadelle.model.parsing.quoting import literal
-from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
+from citadelle.observe.doctor_advice import Facts, Row
 from citadelle.observe.remedies import as_owner
+from citadelle.shared import thresholds
 
 SCRIPT = Path(__file__).with_suffix(".sql").read_text(encoding="utf-8")
 # A session keeps about 12 kB for each table that it has opened, so it reads only one of these
@@ -23,7 +25,6 @@ RANGES = """
 LAST_OID = 2**32 - 1
 # Insertions fail at once if the first value that is taken comes within this many.
 NEAR_VALUES = 1000
-USED_SEQUENCE, NEARLY_EXHAUSTED = 0.7, 0.99
 # A sequence that has no bound of its own stops at that of its type.
 TYPE_BOUNDS = {bound for bits in (15, 31, 63) for bound in (2**bits - 1, -(2**bits))}
 # These are PostgreSQL's SQLSTATEs; its messages may quote a row.
@@ -66,7 +67,7 @@ def facts_of(readings: Iterable[Answers]) -> Facts:
     return found
 
 
-def late_sequences(facts: Facts) -> Iterator[Advice]:
+def late_sequences(facts: Facts) -> Iterator[Finding]:
     """Name each sequence once, even if it feeds several tables or partitions."""
     declared = {row["name"] for row in facts["databases"] if row["declared"]}
     keys: dict[tuple[str, str], list[Row]] = defaultdict(list)
@@ -81,12 +82,14 @@ def late_sequences(facts: Facts) -> Iterator[Advice]:
         if not is_urgent:
             reason = f"Dans {count(free)} numéros, une insertion échouera (duplicate key)."
         is_owned = base in declared and not row["is_superuser"]
-        yield Advice(
-            Urgency.NOW if is_urgent else Urgency.SOON,
+        yield Finding(
+            Code.LATE_SEQUENCE,
             f"Base {base} : la séquence {sequence} va donner {count(row['upcoming'])}, alors que "
             f"{row['root']}.{row['column']} contient déjà {count(row['furthest'])}",
+            base,
             f"Des lignes ont été copiées avec leur clé. {reason}",
             as_owner(_setval(row), base, declared=is_owned),
+            graded=Severity.URGENT if is_urgent else Severity.WARNING,
         )
 
 
@@ -103,7 +106,7 @@ def _setval(row: Row) -> str:
     return sql
 
 
-def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
+def unchecked_sequences(facts: Facts) -> Iterator[Finding]:
     """Say which tables were not compared with their sequences."""
     tables: dict[tuple[str, str], set[str]] = defaultdict(set)
     for row in facts["keys_unread"]:
@@ -112,16 +115,18 @@ def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
         what = min(names) or "ses tables"
         if len(names) > 1:
             what += f" et de {quantity(len(names) - 1, 'autre table')}"
-        yield Advice(
-            Urgency.LATER,
+        yield Finding(
+            Code.UNEXAMINED,
             f"Base {base} : les clés de {what} n'ont pas été lues ({reason})",
+            base,
             "Une séquence en retard sur ces clés ne serait pas nommée ici.",
             "si des insertions y échouent (duplicate key), comparez la plus grande clé à sa "
             "séquence",
+            graded=Severity.NOTICE,
         )
 
 
-def exhausted_sequences(facts: Facts) -> Iterator[Advice]:
+def exhausted_sequences(facts: Facts) -> Iterator[Finding]:
     """Name the sequences and the integer columns that are running out of values."""
     # A serial column overflows together with its sequence: one piece of advice is enough.
     narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
@@ -129,7 +134,8 @@ def exhausted_sequences(facts: Facts) -> Iterator[Advice]:
         (r["base"], r["name"], r["used"]): r for r in facts["sequences"] if not r["column"]
     }
     for row in facts["sequences"]:
-        if row["used"] <= USED_SEQUENCE:
+        severity = grade(100 * row["used"], thresholds.SEQUENCE_PERCENT)
+        if severity is None:
             continue
         source = f"séquence {row['name']}" if row["name"] else "clé étrangère"
         numbers, remedy = (
@@ -145,9 +151,11 @@ def exhausted_sequences(facts: Facts) -> Iterator[Advice]:
             remedy += as_owner("; ".join(statements), row["base"], declared=row["declared"])
         elif (row["base"], row["name"], row["used"]) in narrow:
             continue
-        yield Advice(
-            Urgency.NOW if row["used"] > NEARLY_EXHAUSTED else Urgency.SOON,
+        yield Finding(
+            Code.EXHAUSTED_SEQUENCE,
             f"Base {row['base']}, {source} : {int(100 * row['used'])} % {numbers} sont pris",
+            row["base"],
             "Au dernier, toute insertion échoue.",
             remedy,
+            graded=severity,
         )

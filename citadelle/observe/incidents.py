@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from citadelle.backup.repository import format_time
 from citadelle.base.progress import printable
 from citadelle.clients.etcd import Keys
+from citadelle.model.finding import Code, Finding
 from citadelle.model.topology import Topology
 
 SHOWN_FOR = timedelta(days=1)
@@ -31,18 +32,20 @@ def recent(keys: Keys, node: str, kind: str) -> Incident | None:
     return Incident(moment, printable(record["cause"]))
 
 
-def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield, in French, each node's recent crash recovery and the cause of its recent stall."""
+def findings(topology: Topology, keys: Keys) -> Iterator[Finding]:
+    """Yield each node's recent crash recovery and the cause of its recent stall."""
     for node in topology.pg:
         advice = f"« invoke logs --node {node} »"
         if crash := recent(keys, node, "crash"):
-            yield (
+            text = (
                 f"{node} a rejoué son WAL après un crash, le "
                 f"{format_time(crash.time, topology.settings)}, et ses sessions ont été coupées : "
                 f"{crash.cause} ({advice})"
             )
+            yield Finding(Code.INCIDENT, text, node)
         if stall := recent(keys, node, "stall"):
-            yield (
+            text = (
                 f"{node} s'est déclaré bloqué le {format_time(stall.time, topology.settings)} : "
                 f"{stall.cause} ({advice})"
             )
+            yield Finding(Code.INCIDENT, text, node)

@@ -9,14 +9,14 @@ from itertools import permutations
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import containers
-from citadelle.model.problem import Problem, ProblemKind
+from citadelle.model.finding import Code, Finding
 from citadelle.model.topology import Topology
 
 PROGRAM = ("/opt/patroni/bin/python3", "-m", "monitor.link")
 SECONDS = 20
 
 
-def problems(topology: Topology, states: Mapping[str, str]) -> Iterator[Problem]:
+def problems(topology: Topology, states: Mapping[str, str]) -> Iterator[Finding]:
     """Try each direction between the running PostgreSQL nodes, and yield the faulty links."""
     running = [node for node in topology.pg if states[node] in containers.RUNNING]
     pairs = [pair for pair in permutations(running, 2) if len(_ends(topology, *pair)) > 1]
@@ -33,12 +33,12 @@ def problems(topology: Topology, states: Mapping[str, str]) -> Iterator[Problem]
         results = list(pool.map(drops, pairs))
     faulty = {_ends(topology, *pair) for pair, lost in zip(pairs, results, strict=True) if lost}
     for one, other in sorted(faulty):
-        text = (
-            f"le lien entre {one} et {other} perd les gros paquets, et pas les petits : donnez aux "
-            "machines la MTU de ce lien (« invoke machines.check » la vérifie), ou laissez-y "
-            "passer l'ICMP « fragmentation needed »"
+        text = f"le lien entre {one} et {other} perd les gros paquets, et pas les petits"
+        remedy = (
+            "donnez aux machines la MTU de ce lien (« invoke machines.check » la vérifie), ou "
+            "laissez-y passer l'ICMP « fragmentation needed »"
         )
-        yield Problem(ProblemKind.MACHINE_NETWORK, text)
+        yield Finding(Code.MACHINE_NETWORK, text, remedy=remedy)
 
 
 def _ends(topology: Topology, *nodes: str) -> tuple[str, ...]:

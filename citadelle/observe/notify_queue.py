@@ -12,11 +12,13 @@ from typing import Any
 
 from citadelle.base.progress import printable
 from citadelle.clients import postgres
+from citadelle.model.finding import Code, Finding, grade
 from citadelle.model.topology import Topology
 from citadelle.observe import remedies
+from citadelle.shared.thresholds import NOTIFY_QUEUE_PERCENT
 
 # The queue is on the data disk and holds 8 GB by default, so 128 MB are reported too.
-USED, USED_PAGES = 0.1, 16_384
+USED_PAGES = 16_384
 LOG_TAIL_BYTES = 2**21
 SHOWN_SESSIONS = 5
 # This selects one row if the queue is filling up. A file's time is known to the second.
@@ -38,13 +40,24 @@ SELECT used, coalesce(
     (SELECT jsonb_agg(s) FROM suspect s WHERE pid IN (SELECT pid FROM logged)),
     (SELECT jsonb_agg(s ORDER BY xact_start) FROM suspect s), '[]') AS sessions
 FROM pg_notification_queue_usage() AS used
-WHERE used > {USED} OR used * current_setting('max_notify_queue_pages')::int > {USED_PAGES}
+WHERE 100 * used > {NOTIFY_QUEUE_PERCENT.warning}
+    OR used * current_setting('max_notify_queue_pages')::int > {USED_PAGES}
 """  # noqa: S608  # constants
-CONSEQUENCE = "Quand elle est pleine, toute transaction qui notifie échoue, dans toutes les bases."
 
 
-def describe(row: Mapping[str, Any]) -> str:
-    """Say, in French, how full the queue is and who holds it."""
+def judge(row: Mapping[str, Any]) -> Finding:
+    """Return the finding for the row of QUERY."""
+    return Finding(
+        Code.NOTIFY_QUEUE,
+        _describe(row),
+        reason="Quand elle est pleine, toute transaction qui notifie échoue, "
+        "dans toutes les bases.",
+        remedy=_remedy(row),
+        graded=grade(100 * row["used"], NOTIFY_QUEUE_PERCENT),
+    )
+
+
+def _describe(row: Mapping[str, Any]) -> str:
     text = f"La file de NOTIFY est pleine à {100 * row['used']:.0f} %"
     sessions = [
         f"le processus {one['pid']} (base {one['datname']}, rôle {one['usename']}, application "
@@ -56,7 +69,7 @@ def describe(row: Mapping[str, Any]) -> str:
     return f"{text}, retenue par {' ou '.join(sessions)}" if sessions else text
 
 
-def remedy(row: Mapping[str, Any]) -> str:
+def _remedy(row: Mapping[str, Any]) -> str:
     """Return the remedy in French; a session is only to be ended if no other is suspected."""
     if len(row["sessions"]) == 1:
         ending = remedies.terminate([row["sessions"][0]["pid"]])
@@ -71,4 +84,4 @@ def warnings(topology: Topology, node: str) -> list[str]:
     """Return a warning in French if a node's queue is filling up."""
     output = postgres.run_sql(topology, node, f"SELECT to_jsonb(q) FROM ({QUERY}) q;")  # noqa: S608  # ours
     rows = map(json.loads, filter(None, output.split("\n")))
-    return [printable(f"{describe(row)} : {remedy(row)}.") for row in rows]
+    return [printable(f"{judge(row)}.") for row in rows]

@@ -13,6 +13,7 @@ from citadelle.base.progress import printable
 from citadelle.clients import connect, postgres
 from citadelle.databases import access, accounts
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code, Finding
 from citadelle.model.parsing.quoting import ENTRIES, entry
 from citadelle.model.topology import Endpoint
 from citadelle.observe import drift
@@ -58,8 +59,8 @@ def application_trouble(cluster: Cluster, leader: str) -> Trouble | None:
     return None
 
 
-def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> list[str]:
-    """Enter by each endpoint with verify-full, and return in French why some let no client in.
+def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> list[Finding]:
+    """Enter by each endpoint with verify-full, and return why some let no client in.
 
     A refusal that concerns APP_USER alone does not count. The ``paused`` poolers get no query.
     """
@@ -85,8 +86,12 @@ def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> li
     if failed and application_trouble(cluster, leader):
         failed = {at: why for at, why in failed.items() if TLS.search(why.text)}
     return [
-        printable(f"{at.node} : un client n'entre pas par {at.host}:{at.port} ({why}) : ")
-        + (RENEW if "certificate" in why.text else f"« invoke logs --node {at.node} »")
+        Finding(
+            Code.CLOSED_ENTRY,
+            printable(f"{at.node} : un client n'entre pas par {at.host}:{at.port} ({why})"),
+            at.node,
+            remedy=RENEW if "certificate" in why.text else f"« invoke logs --node {at.node} »",
+        )
         for at, why in failed.items()
     ]
 

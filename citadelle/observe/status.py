@@ -18,25 +18,38 @@ from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Patroni, PatroniState
+from citadelle.databases import access
 from citadelle.databases.imports import workers
 from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import Problem, ProblemKind
-from citadelle.observe import diagnosis, disks, drift, incidents, links, operations, probe
+from citadelle.model.finding import Code, Finding, coded
+from citadelle.model.validation import inventory_rules
+from citadelle.observe import (
+    absence,
+    diagnosis,
+    disks,
+    drift,
+    incidents,
+    judgement,
+    links,
+    measured_disks,
+    operations,
+    probe,
+)
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
-from citadelle.shared.etcd_keys import HEALTH, SUCCESSION
+from citadelle.shared.etcd_keys import SUCCESSION
 
 # `observe` waits for this many readings at once.
 READERS = 7
 # The verdict on health depends on the primary's answer, so a busy one is asked again for this long.
 BUSY_PRIMARY_SECONDS = 30
 # A link that drops large packets gives these problems.
-LINK_SYMPTOMS = (ProblemKind.NOT_REPLICATING, ProblemKind.ETCD_MEMBER, ProblemKind.CONTAINER_DOWN)
+LINK_SYMPTOMS = (Code.NOT_REPLICATING, Code.ETCD_MEMBER, Code.CONTAINER_DOWN)
 
 
 def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
@@ -58,14 +71,14 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
         refusals = [*filter(None, pool.map(partial(_refusal, cluster, leader), poolers))]
     voters, state = asked.result()
     starting = [m.name for m in members if m.state == PatroniState.STARTING]
-    logins = [one for one in refusals if one.kind is ProblemKind.POOLER_REFUSES_LOGIN]
+    logins = [one for one in refusals if one.code is Code.POOLER_REFUSES_LOGIN]
     trouble = probe.application_trouble(cluster, leader) if logins and leader else None
     if trouble:  # the poolers are not at fault
         refusals = [one for one in refusals if one not in logins]
     return Status(
         maintenance=state,
         topology=cluster.topology,
-        causes=[*diagnosis.blocking_transactions(cluster.topology, leader, starting)]
+        diagnosed=[*diagnosis.blocking_transactions(cluster.topology, leader, starting)]
         if leader and starting
         else [],
         ca=str(shown),
@@ -110,7 +123,7 @@ def observe(
         changed = changed or pool.submit(drift.runtime, cluster.topology, running)
         nodes = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in nodes]
-        other_disks = pool.submit(disks.measured_warnings, cluster, running)
+        other_disks = pool.submit(measured_disks.findings, cluster, running)
         accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)
         imports = pool.submit(_stalled_imports, cluster, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
@@ -124,73 +137,92 @@ def observe(
     except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
         keys = etcd.Keys()
-        causes = [Problem(ProblemKind.ETCD_LOST, diagnosis.ETCD_LOST)] if blank else []
+        causes = [diagnosis.ETCD_LOST] if blank else []
     # A known cause, such as a locked catalog, is reported at once: the answer would wait for it.
     if refused is None and not causes:
         refused, expiring = diagnosis.accounts(cluster.topology, seen.leader, BUSY_PRIMARY_SECONDS)
-    if text := vip.problem(cluster.topology, holders):
-        address_problems = [Problem(ProblemKind.VIRTUAL_ADDRESS, text)]
-    else:
-        address_problems = []
+    failures = [
+        *_failures(seen),
+        *seen.diagnosed,
+        *(one for asked in files for one in asked.result()),
+        *backups.damaged_nodes(cluster.topology, saved),
+        # During an etcd alarm no key is updated, so the causes read from the keys are stale.
+        *([] if any(member.alarm for member in seen.etcd) else causes),
+        *coded(Code.VIRTUAL_ADDRESS, [vip.problem(cluster.topology, holders)]),
+    ]
     status = replace(
         seen,
         seconds=seconds.result(),
-        crowded=crowded,
-        held=[*_paused_databases(runtime)],
         runtime_drift=runtime.drift,
-        closed_databases=refused,
-        stalled_imports=imports.result(),
-        expiry=pki.expiry(cluster),
+        closed_databases=refused or {},
         packages=packages.result()[0],
         testing=packages.result()[1],
         watched=keys.below(SUCCESSION),
-        # During an etcd alarm no key is updated, so the causes read from the keys are stale.
-        causes=[
-            *_failures(seen),
-            *seen.causes,
-            *(line for asked in files for line in asked.result()),
-            *backups.damaged_nodes(cluster.topology, saved),
-            *([] if any(member.alarm for member in seen.etcd) else causes),
-            *address_problems,
-        ],
+        diagnosed=failures,
         vip_holders=holders,
-        full_disks=[*disks.problems(cluster.topology, keys)],
         last_failover=diagnosis.last_failover(keys),
-        damaged=[
-            node
-            for node in cluster.pg
-            if keys.damaged(node)
-            or keys.json(HEALTH + node).get("refused")
-            or (saved and node in saved.damaged_nodes)
-        ],
-        unkept=vault.advice(cluster.home),
         saved=saved,
-        unfinished=[
-            *diagnosis.repairs(cluster.topology, keys),
-            *incidents.warnings(cluster.topology, keys),
-            *disks.warnings(cluster.topology, keys),
-            *other_disks.result(),
-            *expiring,
-            *backups.drill_warnings(saved),
-            *dump_archives.warnings(saved),
-            *mirror.warnings(cluster.topology, saved),
-            *backup_keys.warnings(cluster, saved),
-            *ca_rotation.unfinished(cluster.home),
-            *activation.unfinished(cluster.home),
-            *pki.renewal_warnings(cluster),
-            *site_authorities.problems(cluster).values(),
-        ],
     )
     cut = [*_cut_from_primary(runtime, seen.leader)] if seen.leader else []
-    if cut or any(problem.kind in LINK_SYMPTOMS for problem in status.problems()):
+    if cut or any(problem.code in LINK_SYMPTOMS for problem in status.problems()):
         faulty = links.problems(cluster.topology, seen.containers)
-        status = replace(status, causes=[*faulty, *status.causes])
-    if cut:
-        return replace(status, closed_entries=cut)
-    if status.problems() or not seen.leader:  # a closed endpoint would only be their symptom
-        return status
-    paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
-    return replace(status, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
+        status = replace(status, diagnosed=[*faulty, *failures])
+    closed_entries = [*judgement.closing_drift(runtime.drift)] or cut
+    # With any other problem, a closed endpoint would only be its symptom.
+    if seen.leader and not (closed_entries or status.problems()):
+        paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
+        closed_entries = probe.closed_entries(cluster, seen.leader, paused)
+    found = [
+        *_closed_databases(status, is_known=refused is not None),
+        *closed_entries,
+        *judgement.stalled_imports(imports.result()),
+        *coded(Code.ABSENT_NODES, absence.stopped_services(cluster.topology, seen.silent)),
+        *coded(Code.PLACEMENT, inventory_rules.warnings(cluster.topology)),
+        *_paused_databases(runtime),
+        *crowded,
+        *_backups(cluster, status),
+        *diagnosis.repairs(cluster.topology, keys),
+        *incidents.findings(cluster.topology, keys),
+        *disks.findings(cluster.topology, keys),
+        *other_disks.result(),
+        *expiring,
+        *_certificates(cluster),
+        *coded(Code.ABSENT_NODES, absence.notes(cluster.topology)),
+        *coded(Code.VAULT, [*backup_keys.warnings(cluster, saved), vault.advice(cluster.home)]),
+    ]
+    return replace(status, diagnosed=[*status.diagnosed, *found])
+
+
+def _closed_databases(seen: Status, *, is_known: bool) -> list[Finding]:
+    if not is_known and not seen.problems():
+        text = f"{seen.leader} n'a pas dit si les bases acceptent connexions et écritures"
+        remedy = f"relancez, puis voyez « invoke logs --node {seen.leader} »"
+        return [Finding(Code.CLOSED_DATABASE, text, remedy=remedy)]
+    found = [*access.findings(seen.closed_databases)]
+    # The catalog does not show every cause; nor is a database closed on purpose a problem.
+    if (trouble := seen.application_trouble) and trouble.login_refused and not found:
+        found.append(Finding(Code.CLOSED_DATABASE, f"{trouble.reason} (« invoke plan »)"))
+    return found
+
+
+def _backups(cluster: Cluster, seen: Status) -> Iterator[Finding]:
+    topology = cluster.topology
+    if not any(topology.machine(node).name in seen.silent for node in topology.backup):
+        yield from coded(Code.BACKUPS, backups.warnings(topology, seen.saved))
+    yield from coded(Code.RESTORE_DRILL, backups.drill_warnings(seen.saved))
+    yield from coded(Code.DUMP_ARCHIVES, dump_archives.warnings(seen.saved))
+    yield from coded(Code.BACKUP_COPIES, mirror.warnings(topology, seen.saved))
+
+
+def _certificates(cluster: Cluster) -> list[Finding]:
+    texts = [
+        *ca_rotation.unfinished(cluster.home),
+        *activation.unfinished(cluster.home),
+        *pki.renewal_warnings(cluster),
+        *site_authorities.problems(cluster).values(),
+        pki.expiry(cluster),
+    ]
+    return coded(Code.CERTIFICATES, texts)
 
 
 def _stalled_imports(cluster: Cluster, leader: str | None) -> list[str]:
@@ -200,58 +232,57 @@ def _stalled_imports(cluster: Cluster, leader: str | None) -> list[str]:
         return []
 
 
-def _failures(seen: Status) -> Iterator[Problem]:
+def _failures(seen: Status) -> Iterator[Finding]:
     """Yield the lost sites, the machines' faults, and why containers do not start."""
     quorum = any(member.healthy for member in seen.etcd)
     for name, nodes in diagnosis.lost_sites(seen.topology, seen.containers).items():
         if not (seen.leader and {*nodes} <= {*seen.drained}):
-            advice = diagnosis.lost_site_advice(seen.topology, name, seen.leader, quorum=quorum)
-            yield Problem(ProblemKind.LOST_SITE, advice)
+            yield diagnosis.lost_site(seen.topology, name, seen.leader, quorum=quorum)
     if seen.topology.several and seen.problems():
         answering = [one for one in seen.topology.machines if one.name not in seen.silent]
         with ignoring(CitadelleError):
             for machine, facts in engine.each(answering, survey.facts_of).items():
                 for fault in survey.network_problems(facts):
                     text = f"{machine.name} : {fault}"
-                    yield Problem(ProblemKind.MACHINE_NETWORK, text, machine=machine.name)
+                    yield Finding(Code.MACHINE_NETWORK, text, machine=machine.name)
     yield from diagnosis.startup_failures(seen.topology, seen.containers, seen.inspected)
 
 
-def _refusal(cluster: Cluster, leader: str | None, pooler: str) -> Problem | None:
+def _refusal(cluster: Cluster, leader: str | None, pooler: str) -> Finding | None:
     """Return why a pooler accepts no application; a login needs a primary to be tried."""
     if not pgbouncer.listens(cluster.topology, pooler):
         text = f"{pooler} : son port est fermé (« invoke restart {pooler} »)"
-        return Problem(ProblemKind.POOLER_CLOSED, text, pooler)
+        return Finding(Code.POOLER_CLOSED, text, pooler)
     if leader and (reason := connect.pooler_refusal(cluster, pooler)):
         text = f"{pooler} : l'application n'entre pas ({reason})"
-        return Problem(ProblemKind.POOLER_REFUSES_LOGIN, text, pooler)
+        return Finding(Code.POOLER_REFUSES_LOGIN, text, pooler)
     return None
 
 
-def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:
+def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[Finding]:
     """Yield the load balancers that have given up connecting to the primary."""
     for proxy in runtime.proxies:
         result = proxy.unreached(leader)
         if result and proxy.is_down(leader):
-            yield (
-                f"{proxy.name} ne joint pas le primaire {leader} (contrôle de santé : {result}) : "
-                "vérifiez le pare-feu et le réseau entre eux (docs/flux.md)"
-            )
+            text = f"{proxy.name} ne joint pas le primaire {leader} (contrôle de santé : {result})"
+            remedy = "vérifiez le pare-feu et le réseau entre eux (docs/flux.md)"
+            yield Finding(Code.CLOSED_ENTRY, text, proxy.name, remedy=remedy)
 
 
-def _paused_databases(runtime: drift.Runtime) -> Iterator[str]:
+def _paused_databases(runtime: drift.Runtime) -> Iterator[Finding]:
     """Yield a warning for each pooler that a command is pausing; another pause is drift."""
     for pooler in runtime.poolers:
         if pooler.held and pooler.paused:
             names = pooler.paused
             more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
-            yield (
+            text = (
                 f"{pooler.name} : la base {names[0]}{more} est en pause, ses clients attendent la "
                 "fin d'une commande en cours"
             )
+            yield Finding(Code.WAITING_CLIENTS, text, pooler.name)
 
 
-def _refused_connections(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:
+def _refused_connections(cluster: Cluster, balancers: Iterable[str]) -> Iterator[Finding]:
     """Yield the load balancers that recently refused connections, with the limit that was hit."""
     topology, routing = cluster.topology, Routing(cluster)
     bounds = {
@@ -260,7 +291,8 @@ def _refused_connections(cluster: Cluster, balancers: Iterable[str]) -> Iterator
     }
     for balancer in balancers:
         for kind, seconds in routing.refusals(balancer).items():
-            yield (
+            text = (
                 f"{balancer} a refusé des connexions directes il y a {duration(seconds)} : "
                 f"{bounds[kind]} (« invoke logs --node {balancer} », {kind} ; PG_MAX_CONNECTIONS)"
             )
+            yield Finding(Code.CONNECTIONS, text, balancer)

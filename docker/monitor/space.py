@@ -6,15 +6,14 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from citadelle.shared import log_paths
+from citadelle.shared import log_paths, thresholds
 from monitor.node import PGDATA
 
 PERIOD_SECONDS = 1.0
 FOLDERS = {"data": PGDATA.parent, "wal": PGDATA / "pg_wal", "logs": Path(log_paths.POSTGRESQL_LOG)}
 # PostgreSQL extends a table by up to 512 KiB at once, so writes fail before the last byte is used.
 FULL_BYTES = 2**20
-# This is the threshold of the alert DisquePresquePlein.
-LOW_SHARE = 0.1
+LOW_SHARE = thresholds.DISK_FREE_PERCENT.warning / 100
 # A disk with this much free space is worth a failover, even if it is nearly full.
 ROOM_BYTES = 2**30
 # Its time is when the disk of the logs last became full. It outlives this process.

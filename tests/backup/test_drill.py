@@ -15,6 +15,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.lab import restore_drill
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code
 from citadelle.observe import status
 
 A_WEEK_LATER = "cd /var/lib/pgbackrest/drill; rm -f found.json; touch --date='8 days ago' since"
@@ -51,7 +52,7 @@ def test_everything_comes_back(arena: Cluster) -> None:
 
     assert drill.problems == []
     assert drill.acknowledged > 0
-    assert status.observe(arena).unfinished == []
+    assert status.observe(arena).select(Code.RESTORE_DRILL) == []
 
 
 class ArchivingSteps(Steps):
@@ -93,7 +94,7 @@ def test_one_wrong_bit_is_found(corrupted: Cluster) -> None:
 
     # The error comes from the cipher, zstd or the checksum, depending on the byte.
     assert re.search("checksum|zst error|cipher header|unable to flush", drill.problems[0])
-    assert "a échoué" in status.observe(corrupted).unfinished[0]
+    assert "a échoué" in status.observe(corrupted).select(Code.RESTORE_DRILL)[0].text
 
 
 def test_drill_that_succeeds_ends_the_warning(arena: Cluster) -> None:
@@ -102,4 +103,4 @@ def test_drill_that_succeeds_ends_the_warning(arena: Cluster) -> None:
     A segment may end just after the target, and contain the drill's own cleanup.
     """
     assert restore_drill.run(arena, ArchivingSteps(arena), writing_seconds=1).problems == []
-    assert status.observe(arena).unfinished == []
+    assert status.observe(arena).select(Code.RESTORE_DRILL) == []

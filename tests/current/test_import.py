@@ -268,7 +268,7 @@ def test_what_stops_is_told(arena: Cluster, former: Former) -> None:
     assert stopped.returncode == 2, stopped.stdout
     assert "missing replicated column" in stopped.stderr
     assert "la colonne ne (date) manque ici" in stopped.stderr
-    assert "ne suit plus le serveur" in invoke(arena.home, "doctor").stdout
+    assert invoke(arena.home, "doctor").stdout.count("ne suit plus l'ancien serveur") == 1
     status = invoke(arena.home, "status", "--json")
     assert status.returncode == 1
     assert "ne suit plus l'ancien serveur" in " ".join(json.loads(status.stdout)["problems"])

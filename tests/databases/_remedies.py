@@ -38,4 +38,4 @@ def cure(server, rule, choice=None):
         for command in commands(advice) if choice is None else [commands(advice)[choice]]:
             run(server, command)
     until(lambda: not advised(server, rule))
-    return "\n".join(advice.seen for advice in found)
+    return "\n".join(advice.text for advice in found)

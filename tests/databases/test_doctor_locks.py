@@ -2,8 +2,10 @@
 
 import pytest
 
+from citadelle.model.finding import Severity
 from citadelle.observe import doctor_locks
-from citadelle.observe.doctor_advice import Urgency
+from citadelle.shared import thresholds
+from citadelle.shared.thresholds import Threshold
 from tests.databases._remedies import advised, commands, cure, run
 from tests.databases._server import until
 
@@ -15,7 +17,7 @@ WRITER = "BEGIN; UPDATE public.t SET n = n"
 
 @pytest.fixture(autouse=True)
 def _table(server, monkeypatch):
-    monkeypatch.setattr(doctor_locks, "LOCK_WAIT_SECONDS", 0)
+    monkeypatch.setattr(thresholds, "LOCK_WAIT_SECONDS", Threshold(warning=0))
     server.as_owner(TABLE)
 
 
@@ -34,9 +36,9 @@ def test_queue_behind_an_alter_is_released_without_ending_the_report(server):
         server.hold("TABLE public.t", "relation")
     [advice] = advised(server, doctor_locks.blockers)
 
-    assert advice.urgency == Urgency.NOW
-    assert f"le processus {report} " in advice.seen
-    assert "retient 9 sessions" in advice.seen
+    assert advice.severity == Severity.URGENT
+    assert f"le processus {report} " in advice.text
+    assert "retient 9 sessions" in advice.text
     assert f"ALTER TABLE (processus {alter}," in advice.reason
     assert "libérer 8 sessions" in advice.remedy
     assert "Durand" not in str(advice)
@@ -79,14 +81,14 @@ def test_statement_that_waits_for_a_prepared_transaction_is_cancelled(server):
         server.sql("ROLLBACK PREPARED 'a'")
 
 
-@pytest.mark.parametrize(("events", "urgency"), [(1, Urgency.SOON), (3, Urgency.NOW)])
-def test_whole_queue_for_a_row_is_counted(server, events, urgency):
+@pytest.mark.parametrize(("events", "severity"), [(1, Severity.WARNING), (3, Severity.URGENT)])
+def test_whole_queue_for_a_row_is_counted(server, events, severity):
     server.hold(WRITER)
     for event in ("transactionid", "tuple", "tuple")[:events]:
         server.hold("DELETE FROM public.t", event)
     [advice] = advised(server, doctor_locks.blockers)
 
-    assert advice.urgency == urgency
+    assert advice.severity == severity
     assert f"retient {events} session" in cure(server, doctor_locks.blockers)
 
 
@@ -94,4 +96,4 @@ def test_workers_that_wait_for_an_advisory_lock_are_no_emergency(server):
     for event in ("ClientRead", "advisory", "advisory"):
         server.hold("SELECT pg_advisory_lock(1)", event)
 
-    assert [one.urgency for one in advised(server, doctor_locks.blockers)] == [Urgency.SOON]
+    assert [one.severity for one in advised(server, doctor_locks.blockers)] == [Severity.WARNING]

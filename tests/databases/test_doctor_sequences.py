@@ -5,8 +5,8 @@
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.model.finding import Severity
 from citadelle.observe import doctor_sequences
-from citadelle.observe.doctor_advice import Urgency
 from tests.databases._remedies import advised, commands, cure, run
 
 COPIED = "INSERT INTO t (id) OVERRIDING SYSTEM VALUE SELECT generate_series(1, 30);"
@@ -47,8 +47,8 @@ def test_insertions_work_again_after_the_setval(server, table):
     with pytest.raises(CitadelleError, match="duplicate key"):
         server.as_owner("INSERT INTO t DEFAULT VALUES")
 
-    assert advice.urgency == Urgency.NOW
-    assert "public.t.id contient déjà" in advice.seen
+    assert advice.severity == Severity.URGENT
+    assert "public.t.id contient déjà" in advice.text
     run(server, *commands(advice))
     assert advised(server, doctor_sequences.late_sequences) == []
     server.as_owner("INSERT INTO t DEFAULT VALUES;" * 20)
@@ -67,7 +67,7 @@ def test_distant_key_is_no_emergency(server):
     server.as_owner(f"{SERIAL} INSERT INTO t VALUES (5001)")
     [advice] = advised(server, doctor_sequences.late_sequences)
 
-    assert advice.urgency == Urgency.SOON
+    assert advice.severity == Severity.WARNING
     assert "Dans 5\u202f000 numéros" in advice.reason
 
 
@@ -92,7 +92,7 @@ def test_more_sequences_than_the_table_of_locks_holds_are_read(server):
     create = "SELECT 'CREATE SEQUENCE s' || n FROM generate_series(1, 9000) n \\gexec\n"
     server.as_owner(f"{create} {SERIAL} SELECT setval('t_id_seq', 2e9::int)")
 
-    assert "public.t.id" in advised(server, doctor_sequences.exhausted_sequences)[0].seen
+    assert "public.t.id" in advised(server, doctor_sequences.exhausted_sequences)[0].text
 
 
 def test_locked_table_is_named_as_unread_and_hides_no_other(server):
@@ -102,7 +102,7 @@ def test_locked_table_is_named_as_unread_and_hides_no_other(server):
     holder = server.hold("BEGIN; LOCK public.u")
 
     [unread] = advised(server, doctor_sequences.unchecked_sequences)
-    assert "public.u n'ont pas été lues (table verrouillée)" in unread.seen
+    assert "public.u n'ont pas été lues (table verrouillée)" in unread.text
     assert "public.t.id" in cure(server, doctor_sequences.late_sequences)
     server.end(holder)
     assert advised(server, doctor_sequences.unchecked_sequences) == []

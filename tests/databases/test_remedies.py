@@ -36,7 +36,7 @@ def advised(site, rule):
 def cure(site, rule, answer=""):
     """Run the last command of a rule's only advice, and check that the rule is then silent."""
     [advice] = advised(site, rule)
-    command = re.findall("« ((?:invoke|docker) .*?) »", advice.remedy or advice.seen)[-1]
+    command = re.findall("« ((?:invoke|docker) .*?) »", advice.remedy or advice.text)[-1]
     program, *words = shlex.split(command)
     if program == "docker":
         engine.cli.docker(*words)
@@ -110,7 +110,7 @@ def test_sessions_are_reused(site, monkeypatch):
         return [
             one
             for one in advised(site, doctor_connections.frequent_logins)
-            if "Base web " in one.seen
+            if "Base web " in one.text
         ]
 
     site.apply("databases:\n  web: {}\n")

@@ -5,7 +5,6 @@ Thresholds of time and size are lowered. test_remedies.py has the remedies that 
 
 import re
 import shlex
-import sys
 
 import pytest
 
@@ -13,15 +12,15 @@ from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing.quoting import identifier
 from citadelle.observe import (
     activity,
-    doctor,
     doctor_connections,
     doctor_databases,
-    doctor_locks,
     doctor_schema,
     doctor_sequences,
     doctor_vacuum,
     notify_queue,
 )
+from citadelle.shared import thresholds
+from citadelle.shared.thresholds import Threshold
 from tests.databases._remedies import advised, commands, cure, run
 from tests.databases._server import BASE, Server, until
 
@@ -48,7 +47,7 @@ def interrupt(server, statement, obstacle, rule):
 
 @pytest.fixture
 def standby(server, monkeypatch):
-    monkeypatch.setattr(doctor, "HELD_XID_AGE", 100)
+    monkeypatch.setattr(thresholds, "HELD_XID_AGE", Threshold(warning=100))
     found = Server(server.name, 5434)
     found.sh("pg_basebackup -D $PGDATA -p 5433 -c fast -N -R -C -S pg2")
     found.start()
@@ -76,7 +75,7 @@ def test_prepared_transaction_is_blamed_and_not_the_standby(server, choice, rows
 
 
 def test_recent_prepared_transaction_is_named_only_if_it_blocks(server, monkeypatch):
-    monkeypatch.setattr(doctor_locks, "LOCK_WAIT_SECONDS", 0)
+    monkeypatch.setattr(thresholds, "LOCK_WAIT_SECONDS", Threshold(warning=0))
     server.as_owner(f"{TABLE} {WRITER}; PREPARE TRANSACTION 'a'; BEGIN; PREPARE TRANSACTION 'b'")
     server.hold(WRITER, "transactionid")
 
@@ -167,7 +166,7 @@ def test_no_session_is_to_be_ended_until_the_listener_is_known(server):
     innocent, listener = server.hold("BEGIN"), server.hold("LISTEN c; BEGIN")
     server.sql(NOTIFY * 30)
     [advice] = advised(server, doctor_vacuum.notifications)
-    assert f"processus {listener} " in advice.seen
+    assert f"processus {listener} " in advice.text
     assert commands(advice) == []
 
     with pytest.raises(CitadelleError, match="too many notifications"):
@@ -179,12 +178,12 @@ def test_no_session_is_to_be_ended_until_the_listener_is_known(server):
 @pytest.mark.parametrize(
     ("rule", "threshold"),
     [
-        (doctor_vacuum.transactions, "LONG_TRANSACTION_SECONDS"),
-        (doctor_connections.idle_transactions, "USED_CONNECTIONS"),
+        (doctor_vacuum.transactions, "TRANSACTION_SECONDS"),
+        (doctor_connections.idle_transactions, "CONNECTIONS_PERCENT"),
     ],
 )
 def test_forgotten_transaction_is_ended(server, monkeypatch, rule, threshold):
-    monkeypatch.setattr(sys.modules[rule.__module__], threshold, 0)
+    monkeypatch.setattr(thresholds, threshold, Threshold(warning=0))
     server.as_owner(TABLE)
     forgotten = server.hold(WRITER)
     server.hold("DELETE FROM public.t", "transactionid")
@@ -209,7 +208,9 @@ def test_closed_database_is_opened_to_the_superuser_only(server):
 
 def test_old_databases_are_frozen(server, monkeypatch):
     """Only autovacuum can enter template0, so it gets no command."""
-    monkeypatch.setitem(doctor_vacuum.AGES, "age", ("transactions", 150, "toute écriture"))
+    monkeypatch.setitem(
+        doctor_vacuum.AGES, "age", ("transactions", Threshold(warning=150), "toute écriture")
+    )
     server.sql(TRANSACTIONS)
 
     assert BASE in cure(server, lambda facts: filter(commands, doctor_vacuum.wraparound(facts)))
@@ -217,7 +218,7 @@ def test_old_databases_are_frozen(server, monkeypatch):
 
 @pytest.mark.parametrize(("limit", "words"), [(-1, "personne ne le lit"), (0, "a perdu")])
 def test_abandoned_slot_is_dropped(server, monkeypatch, limit, words):
-    monkeypatch.setattr(doctor, "RETAINED_BYTES", 1)
+    monkeypatch.setattr(thresholds, "SLOT_WAL_BYTES", Threshold(warning=1))
     server.sql(f"ALTER SYSTEM SET max_slot_wal_keep_size = {limit}; SELECT pg_reload_conf()")
     server.sql("SELECT pg_create_physical_replication_slot('oubli', true)")
     server.sql("SELECT pg_switch_wal(); CHECKPOINT;" * 2)

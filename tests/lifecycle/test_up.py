@@ -27,7 +27,7 @@ from citadelle.lab.load.run import running
 from citadelle.machines import preflight
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.observe import status
 from tests.confined import labels
 from tests.objects import named

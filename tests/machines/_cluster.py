@@ -21,7 +21,7 @@ from citadelle.machines import prepare
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.observe import status
 from citadelle.observe.operations.maintenance_state import nodes_of
 from tests import operator

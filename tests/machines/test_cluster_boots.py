@@ -15,7 +15,7 @@ from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.lab.load import mixed_databases
 from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import ProblemKind
+from citadelle.model.finding import Code
 from citadelle.observe import alerts, status
 from tests import operator
 from tests.busy._operations import operation
@@ -61,7 +61,7 @@ def test_drained_machine_stays_out(lab, cluster):
     lab.hosts["srv2"].sh(f"docker stop {cluster.name}-pg2-log")
     lab.hosts["srv3"].sh(f"docker stop {cluster.name}-pg3")
     wait_until(
-        lambda: None if status.health(cluster).has(ProblemKind.NO_STANDBY) else "pg3",
+        lambda: None if status.health(cluster).has(Code.NO_STANDBY) else "pg3",
         "Départ",
         BACK_SECONDS,
     )

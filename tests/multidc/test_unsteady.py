@@ -14,7 +14,7 @@ from citadelle.lab.faults.catalogue import named, unsteady
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.observe import links, status
 from citadelle.recovery.dr import failback, promote
 from citadelle.shared.data_paths import PGDATA

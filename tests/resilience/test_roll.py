@@ -16,7 +16,7 @@ from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.model.topology import Topology
 from citadelle.observe import status
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PGBOUNCER

@@ -5,6 +5,7 @@ A page names a table in a comment, `<!-- table: NAME -->`, and ends it with `<!-
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
 
@@ -18,6 +19,7 @@ from citadelle.model.network.flows import FLOWS, LOOKUPS, WATCH_PAIR_FLOWS
 from citadelle.model.network.listeners import LISTENERS, WATCH_PAIR_LISTENERS
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_LISTENERS
+from citadelle.shared import thresholds
 from tests.unit import factory
 
 DOCS = ROOT / "docs"
@@ -30,6 +32,36 @@ COLUMN_KINDS = {
     "binary": "`bytea`",
     "moment": "date",
     "range": "plage de dates",
+}
+# The runbooks give the thresholds that only an alert reads.
+MEASURES = {
+    "REPLICA_LAG_BYTES": "retard d'un réplica (mentionné par la page)",
+    "SLOT_WAL_BYTES": "WAL que retient un slot",
+    "BACKUP_DELAY_SECONDS": "retard de la sauvegarde prévue",
+    "COPY_AGE_SECONDS": "âge de la copie du dépôt",
+    "DRILL_AGE_DAYS": "âge du test de restauration",
+    "DISK_FREE_PERCENT": "place libre sur un disque",
+    "DISK_LEFT_DAYS": "délai avant qu'un disque soit plein",
+    "CLOCK_SKEW_SECONDS": "décalage d'une horloge",
+    "CONNECTIONS_PERCENT": "connexions prises",
+    "POOL_WAIT_SECONDS": "attente au pooler",
+    "LOCK_WAIT_SECONDS": "attente derrière un verrou",
+    "TRANSACTION_SECONDS": "durée d'une transaction, même préparée",
+    "HELD_XID_AGE": "transactions que `VACUUM` ne peut pas nettoyer",
+    "XID_AGE": "transactions sans gel (wraparound)",
+    "MULTIXACT_AGE": "multixacts sans gel",
+    "NOTIFY_QUEUE_PERCENT": "file de `NOTIFY` (ou 128 Mio)",
+    "SEQUENCE_PERCENT": "valeurs prises d'une séquence ou d'une colonne entière",
+    "BLOAT_PERCENT": "bloat d'une table ou d'un index (et 20 Mo)",
+}
+# The last word of a threshold's name gives its units, the largest first.
+UNITS = {
+    "BYTES": {"Gio": 2**30, "Mio": 2**20, "ko": 1000},
+    "SECONDS": {"h": 3600, "min": 60, "s": 1},
+    "DAYS": {"jours": 1},
+    "PERCENT": {"%": 1},
+    "AGE": {"milliard": 10**9, "million": 10**6},
+    "LOGINS": {"connexions": 1},
 }
 
 
@@ -103,6 +135,27 @@ def mask_rules():
         yield f"`{action}`", code(synonyms), kinds or "tous", style
 
 
+def level(name, field):
+    """Return one level of a threshold as the manual writes it."""
+    value = getattr(getattr(thresholds, name), field)
+    if math.isnan(value):
+        return ""
+    units = UNITS[name.rpartition("_")[2]]
+    unit = next((unit for unit, size in units.items() if value >= size), [*units][-1])
+    text = f"{value / units[unit]:g} {unit}".replace(".", ",")
+    return re.sub(r"^(\d{2,} million)$", r"\1s", text)
+
+
+def levels():
+    fields = ("notice", "warning", "urgent", "alert", "switchover")
+    yield "Mesure", "Mention", "Avertissement", "Urgence", "Alerte", "Switchover refusé"
+    for name, value in vars(thresholds).items():
+        if isinstance(value, thresholds.Threshold):
+            cells = {field: level(name, field) for field in fields}
+            if any(text for field, text in cells.items() if field != "alert"):
+                yield MEASURES[name], *cells.values()
+
+
 TABLES = {
     "bounds": bounds,
     "capabilities": capabilities,
@@ -110,6 +163,7 @@ TABLES = {
     "listeners": listeners,
     "mask-rules": mask_rules,
     "secrets": secrets,
+    "thresholds": levels,
 }
 PAGES = [page for page in sorted(DOCS.glob("*.md")) if GENERATED.search(page.read_text("utf-8"))]
 
@@ -153,3 +207,17 @@ def test_every_alert_has_its_runbook(write_golden):
 
     assert re.findall(r"^### (\w+)$", text, re.MULTILINE) == [alert[0] for alert in alerts]
     check(page, text, write_golden)
+
+
+def test_runbook_gives_the_threshold_of_its_alert():
+    sections = re.split(r"^### ", (DOCS / "alertes.md").read_text("utf-8"), flags=re.MULTILINE)
+    runbooks = {text.split()[0]: " ".join(text.split()) for text in sections}
+    rules = ALERTS.read_text(encoding="utf-8").split("- alert: ")[1:]
+    wanted = [
+        (rule.split()[0], level(name, "alert"))
+        for rule in rules
+        for name in re.findall(r"thresholds\.(\w+)\.alert", rule)
+    ]
+
+    assert wanted
+    assert [(name, text) for name, text in wanted if f" {text}" not in runbooks[name]] == []

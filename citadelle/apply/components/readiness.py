@@ -17,7 +17,7 @@ from citadelle.clients.patroni import COMMITS_BLOCKED, GO_ALONE, Patroni, Patron
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.observe import diagnosis, node_progress, probe, routes, status, translate
 from citadelle.shared.etcd_keys import QUARANTINE
 

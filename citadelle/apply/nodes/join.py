@@ -20,7 +20,7 @@ from citadelle.clients import engine
 from citadelle.deploy import compose, containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import ProblemKind
+from citadelle.model.finding import Code
 from citadelle.model.topology.inventory import KINDS, Node, kind_of
 from citadelle.model.topology.roles import Role
 from citadelle.observe import operations, status
@@ -44,7 +44,7 @@ def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     if not new or new == nodes or beside:
         return ()
     # A machine that died may have taken the only synchronous replica with it.
-    cured = [ProblemKind.NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
+    cured = [Code.NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
     try:
         # Patroni lists the node of a replaced machine until its lease expires.
         seen = status.health(without(cluster, new)).require(cured, complete=False, without=new)

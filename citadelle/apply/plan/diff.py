@@ -15,7 +15,7 @@ from citadelle.clients.patroni import Member
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.drift import Repair
-from citadelle.model.problem import Problem, ProblemKind, joined
+from citadelle.model.finding import Code, Finding, joined
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Container, Role
 
@@ -181,12 +181,12 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
         yield Action(Kind.START, CLUSTER, joined(problems), "ce qui sert continue")
 
 
-def unhealthy(observed: Observed) -> list[Problem]:
+def unhealthy(observed: Observed) -> list[Finding]:
     """Return the cluster's problems, except those that the plan's own actions will fix."""
     health = observed.health
     # A new password of the application is refused until PostgreSQL has it.
-    cured = [ProblemKind.POOLER_REFUSES_LOGIN] if observed.accounts else []
-    return [one for one in health.obstacles(health.new_containers) if one.kind not in cured]
+    cured = [Code.POOLER_REFUSES_LOGIN] if observed.accounts else []
+    return [one for one in health.obstacles(health.new_containers) if one.code not in cured]
 
 
 def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:

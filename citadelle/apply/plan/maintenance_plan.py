@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
+from citadelle.model.finding import Code, Finding
 from citadelle.model.network import vip
-from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe.operations.maintenance_state import nodes_of
@@ -47,13 +47,13 @@ def refusals(topology: Topology, machine: str) -> Iterator[str]:
         yield "aucune autre machine ne peut porter l'adresse virtuelle"
 
 
-def problems_elsewhere(seen: Status, machine: str) -> list[Problem]:
+def problems_elsewhere(seen: Status, machine: str) -> list[Finding]:
     """Return the cluster's problems, except those caused by this machine's absence."""
     nodes = nodes_of(seen.topology, machine)
     primary_is_alone = len({*seen.topology.pg} - {*nodes}) == 1
 
-    def is_expected(problem: Problem) -> bool:
-        if problem.kind is ProblemKind.NO_STANDBY:
+    def is_expected(problem: Finding) -> bool:
+        if problem.code is Code.NO_STANDBY:
             return primary_is_alone
         return problem.machine == machine or problem.concerns(nodes)
 
@@ -98,7 +98,7 @@ def repairs(seen: Status) -> Iterator[Action]:
     drained = seen.topology.machine(seen.drained[0])
     for machine in seen.topology.machines:
         yield from resume(seen, machine.name) if machine != drained else ()
-    if seen.has(ProblemKind.NO_STANDBY):
+    if seen.has(Code.NO_STANDBY):
         yield from (one for one in drain(seen, drained.name) if one.kind is Kind.SYNCHRONOUS)
 
 

@@ -28,7 +28,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import ProblemKind, joined
+from citadelle.model.finding import Code, joined
 from citadelle.model.topology import kept_logs
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import alerts, operations, probe, routes, status
@@ -213,7 +213,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     state = state if seen.drained else None
     # Without a synchronous standby, the plan's first action makes one.
     problems = maintenance_plan.problems_elsewhere(seen, name) if state else seen.problems()
-    if problems := [one for one in problems if one.kind is not ProblemKind.NO_STANDBY]:
+    if problems := [one for one in problems if one.code is not Code.NO_STANDBY]:
         raise CitadelleError(
             f"Cluster pas sain, rien n'est touché : {joined(problems)} (« invoke status »)."
         )
@@ -249,7 +249,7 @@ def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
 def _undrained(cluster: Cluster, name: str) -> str | None:
     seen = status.health(cluster)
     running = [f"{a.target} tourne" for a in maintenance_plan.drain(seen, name) if a.containers]
-    elsewhere = [problem.text for problem in maintenance_plan.problems_elsewhere(seen, name)]
+    elsewhere = [str(problem) for problem in maintenance_plan.problems_elsewhere(seen, name)]
     return "; ".join([*running, *elsewhere]) or None
 
 

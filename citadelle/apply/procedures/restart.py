@@ -8,7 +8,7 @@ from citadelle.apply.components import lifecycle, readiness
 from citadelle.base.waiting import wait_progressing
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
-from citadelle.model.problem import joined
+from citadelle.model.finding import joined
 from citadelle.model.topology.inventory import TITLES, kind_of
 from citadelle.observe import absence, operations, status
 from citadelle.observe.snapshot import Status
@@ -49,11 +49,12 @@ def run(cluster: Cluster, node: str, before: Status) -> None:
     failing = {*_failing(before)} - {*topology.services(node)}
     # The restart of a PostgreSQL node or of an etcd member may be meant to cure the whole cluster.
     may_cure = kind_of(node) in ("pg", "etcd")
-    known = set() if may_cure else {*before.obstacles(without={*failing, node})}
+    earlier = [] if may_cure else before.obstacles(without={*failing, node})
+    known = {one.key for one in earlier}
 
     def missing() -> str | None:
         found = status.health(cluster).obstacles(without=failing)
-        return joined(one for one in found if one not in known) or None
+        return joined(one for one in found if one.key not in known) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     wait_progressing(missing, set, f"{node} en service", readiness.HEALTH_SECONDS, advice)

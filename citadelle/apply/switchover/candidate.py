@@ -24,9 +24,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import translate
 from citadelle.shared.markers import SWITCHOVER
+from citadelle.shared.thresholds import REPLICA_LAG_BYTES
 
-# What a synchronous standby may still have to replay: less than a second of work.
-LAG_BYTES = 16 * 1024 * 1024
+LAG_BYTES = REPLICA_LAG_BYTES.switchover
 # For REPLAY_SECONDS after SWITCHOVER is touched, the monitor ends the queries that hold back replay
 # (docker/monitor/readers.py).
 REPLAY_SECONDS = 15

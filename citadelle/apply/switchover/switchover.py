@@ -41,7 +41,7 @@ from citadelle.clients.pgbouncer import Database
 from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import disks, routes, snapshot, translate
+from citadelle.observe import disks, judgement, routes, translate
 from citadelle.shared.etcd_keys import HEALTH
 
 __all__ = [
@@ -200,7 +200,7 @@ def _await_returning_standby(cluster: Cluster, patroni: Patroni, leader: str) ->
     """Let a preferred standby take its place back from a remote one, if it is about to."""
     if cluster.settings.remote_replication != "secours":
         return
-    if not snapshot.returning_standby(cluster.topology, patroni.members()):
+    if not judgement.returning_standby(cluster.topology, patroni.members()):
         return
     with ignoring(CitadelleError):  # a damaged node never becomes synchronous
         # A standby that was set aside must first be well for a while (docs/failover.md).

@@ -20,6 +20,7 @@ from citadelle.commands.support import excerpts
 from citadelle.deploy import containers
 from citadelle.deploy.images import packages
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import doctor, doctor_facts, status
@@ -125,12 +126,12 @@ def _settings(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 def _status(cluster: Cluster) -> object:
     seen = status.observe(cluster)
-    whole, closed = seen.as_json(), seen.closed_databases or {}
+    whole, closed = seen.as_json(), seen.closed_databases
     names = "healthy leader members etcd succession last_failover backups silent_machines"
     return _pick(whole, names) | {
         "problems": [*map(own_words, whole["problems"])],
         "warnings": [*map(own_words, whole["warnings"])],
-        "full_disks": seen.full_disks,
+        "full_disks": [*map(str, seen.select(Code.FULL_DISK))],
         "closed_databases": {name: refusal.reason for name, refusal in closed.items()},
         "containers": seen.containers,
         "operations": [one.kind for one in status.operations_in_progress(cluster, seen)],
@@ -146,7 +147,7 @@ def _findings(cluster: Cluster) -> object:
         for kind in ("connections", "transactions", "blockers", "prepared", "slots", "identifiers")
     }
     found["advice"] = [
-        {"rule": rule.__name__.lstrip("_"), "urgency": advice.urgency.name.lower()}
+        {"rule": rule.__name__, "urgency": advice.severity.urgency}
         for rule in doctor.RULES
         for advice in rule(facts)
     ]

@@ -1,4 +1,4 @@
-"""Add citadelle/shared to the images' build context, for Python, the shell and C."""
+"""Add citadelle/shared to the images' build context, for Python, the shell, C and the page."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from citadelle.shared import (
     name_resolution,
     pooler,
     repository_layout,
+    thresholds,
 )
 
 # The scripts of docker/ read the constants of these modules from shell/MODULE.sh.
@@ -29,6 +30,8 @@ def contents() -> dict[str, bytes]:
         name = module.__name__.rpartition(".")[2]
         found[f"shell/{name}.sh"] = _assignments(module).encode()
     found["extension/shared.h"] = f"#define NEXT_CLIENT {json.dumps(pooler.NEXT_CLIENT)}\n".encode()
+    lag = thresholds.REPLICA_LAG_BYTES.notice
+    found["watch/page/thresholds.js"] = f"export const NOTICED_LAG_BYTES = {lag};\n".encode()
     return found
 
 

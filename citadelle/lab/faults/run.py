@@ -29,8 +29,7 @@ from citadelle.lab.load.mixed_workload import Workload, running_if_mixed
 from citadelle.lab.load.session import ANSWER_SECONDS
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import node_progress, status
-from citadelle.observe.snapshot import replication_problems
+from citadelle.observe import judgement, node_progress, status
 
 # How long to wait before a fault for the cluster to recover from the previous one.
 READY_SECONDS = 120.0
@@ -97,7 +96,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
 def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     """Return what keeps the cluster from full health, including an endpoint that fails."""
     # Ask Patroni alone first: a full status runs commands in a recovering node, and slows it.
-    if found := replication_problems(cluster.topology, *Patroni(cluster).view()):
+    if found := [*judgement.replication(cluster.topology, *Patroni(cluster).view())]:
         return [problem.text for problem in found]
     seen = status.observe(cluster)
     if found := seen.problems():

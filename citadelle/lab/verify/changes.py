@@ -132,6 +132,7 @@ TABLE = {
         "databases:doctor_locks databases:doctor_queries databases:doctor_sequences "
         "databases:replica_identity"
     ),
+    "citadelle/shared/thresholds.py": "watch e2e:doctor databases:remedies_sql chaos:switchover",
     "citadelle/commands/doctor_lists.py": "e2e:doctor",
     "citadelle/observe/remedies.py": "databases:remedies databases:remedies_sql",
     "citadelle/observe/notify_queue.py": "watch:diagnostic databases:remedies_sql",

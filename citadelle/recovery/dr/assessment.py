@@ -18,6 +18,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Finding
 from citadelle.model.topology import Topology
 from citadelle.observe import diagnosis, translate
 from citadelle.recovery.dr import quorum, standby
@@ -67,7 +68,7 @@ class Assessment:
     etcd_state: MemberState | None
     etcd_problem: str
     stopped: datetime | None  # when the lost site's last PostgreSQL container stopped
-    unpromoted: str = ""  # why Patroni promotes no node although etcd has a quorum
+    unpromoted: Finding | None = None  # why Patroni promotes no node although etcd has a quorum
 
     @property
     def bound(self) -> LossBound:

@@ -11,6 +11,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
 from citadelle.clients.patroni import PatroniRole
 from citadelle.databases import slots
+from citadelle.model.finding import Finding
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe import translate
@@ -88,7 +89,7 @@ def check_node(topology: Topology, node: str) -> None:
 
 
 def living(
-    nodes: tuple[LostNode, ...], members: tuple[str, ...], unpromoted: str = ""
+    nodes: tuple[LostNode, ...], members: tuple[str, ...], unpromoted: Finding | None = None
 ) -> list[str]:
     """Return the signs that the preferred site is still alive, in French."""
     found = [f"{m.name} répond ({m.answer})" for m in nodes if m.living and kind_of(m.name) == "pg"]

@@ -16,6 +16,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code
 from citadelle.observe import diagnosis
 from citadelle.recovery.dr import assessment, data_loss, promote, standby
 
@@ -58,7 +59,7 @@ def prepare(cluster: Cluster) -> FailoverPlan:
         )
     if not (why := diagnosis.nobody_promoted(cluster.topology, keys)):
         raise CitadelleError("Patroni peut promouvoir un nœud sans perte : voir « invoke status ».")
-    if why == diagnosis.PAUSED:
+    if why.code is Code.PATRONI_PAUSED:
         raise CitadelleError(f"{why}.")
     running = [
         node

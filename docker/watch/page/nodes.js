@@ -1,15 +1,14 @@
 // Draws the nodes and their replication links, and shows the same facts as a table.
 
 import { $, el, fill } from "./dom.js";
+// citadelle/deploy/images/shared_files.py writes this module.
+import { NOTICED_LAG_BYTES } from "./thresholds.js";
 import { bytes, count, moment } from "./words.js";
-
-// A lag below this is within the measurement error.
-const UP_TO_DATE = 1e5;
 
 const ROLES = { synchrone: "réplica synchrone", asynchrone: "réplica asynchrone" };
 const ALONE = { primaire: "reçoit toutes les écritures", arrêté: "PostgreSQL ne tourne pas", inconnu: "aucune mesure" };
 const roleName = ({ role }) => ROLES[role] ?? role;
-const lagOf = ({ lag }) => (lag < UP_TO_DATE ? "à jour" : `retard ${bytes(lag)}`);
+const lagOf = ({ lag }) => (lag < NOTICED_LAG_BYTES ? "à jour" : `retard ${bytes(lag)}`);
 
 function replicationOf(node) {
   if (node.role in ALONE) return ALONE[node.role];

@@ -15,7 +15,7 @@ from citadelle.apply.plan.rollout import Scope
 from citadelle.apply.record.change import Change
 from citadelle.base.workspace import Home
 from citadelle.deploy.delivery import Delivered
-from citadelle.model.problem import Problem, ProblemKind
+from citadelle.model.finding import Code, Finding
 from citadelle.model.topology.inventory import kind_of
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
@@ -164,8 +164,7 @@ def test_new_application_password_is_no_outage(certified_cluster):
     goal = wanted(certified_cluster.home)
     seen = Model(goal).observe()
     refusals = [
-        Problem(ProblemKind.POOLER_REFUSES_LOGIN, "refus", pooler)
-        for pooler in goal.topology.pgbouncer
+        Finding(Code.POOLER_REFUSES_LOGIN, "refus", pooler) for pooler in goal.topology.pgbouncer
     ]
     old = {
         name: replace(one, image="citadelle/pod:ancien") for name, one in seen.containers.items()

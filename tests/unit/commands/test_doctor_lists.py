@@ -10,7 +10,7 @@ from invoke.exceptions import Exit
 
 from citadelle.base.errors import CitadelleError
 from citadelle.commands import cluster, doctor_lists
-from citadelle.observe import doctor_disks, doctor_queries
+from citadelle.observe import doctor_queries, measured_disks
 from tests.unit.factory import CLUSTER
 
 SINCE = datetime(2027, 1, 4, tzinfo=UTC)
@@ -20,7 +20,7 @@ TABLE = {"base": "app", "name": "public.t", "is_index": False, "bytes": 10**9, "
 def disk(instance, mountpoint="/var/lib/citadelle", *forecast):
     job = "depot" if instance == "backup1" else "machine"
     labels = {"instance": instance, "mountpoint": mountpoint, "job": job}
-    values = zip(doctor_disks.SERIES, (1e12, 2e11, *forecast), strict=False)
+    values = zip(measured_disks.SERIES, (1e12, 2e11, *forecast), strict=False)
     return [labels | {"__name__": name, "value": value} for name, value in values]
 
 
@@ -35,8 +35,8 @@ def samples(monkeypatch):
         *disk("backup1", "/var/lib/pgbackrest/backup", 2e10, 9.5),
     ]
     monkeypatch.setattr(cluster, "available_cluster", lambda: CLUSTER)
-    monkeypatch.setattr(doctor_disks.Prometheus, "__init__", lambda *_: None)
-    monkeypatch.setattr(doctor_disks.Prometheus, "query", lambda *_: found)
+    monkeypatch.setattr(measured_disks.Prometheus, "__init__", lambda *_, **__: None)
+    monkeypatch.setattr(measured_disks.Prometheus, "query", lambda *_: found)
     monkeypatch.setattr(doctor_lists, "Patroni", lambda _: SimpleNamespace(require_leader=str))
     monkeypatch.setattr(doctor_lists.doctor_facts, "bloat", lambda *_: ([TABLE], []))
     return found

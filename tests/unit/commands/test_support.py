@@ -19,7 +19,7 @@ from citadelle.clients.etcd import Keys
 from citadelle.commands.cluster import doctor
 from citadelle.commands.support import archive, command, excerpts, parts
 from citadelle.model.drift import Drift, Effect
-from citadelle.model.problem import Problem, ProblemKind
+from citadelle.model.finding import Code, Finding
 from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
@@ -92,11 +92,9 @@ def test_status_without_a_leader_quotes_no_component(monkeypatch):
         members=[],
         etcd=[],
         containers=dict.fromkeys(CLUSTER.topology.container_names, "healthy"),
-        causes=[Problem(ProblemKind.STARTUP_FAILURE, f"pg1 ne démarre pas (CANARY {FULL})", "pg1")],
+        diagnosed=[Finding(Code.STARTUP_FAILURE, f"pg1 ne démarre pas (CANARY {FULL})", "pg1")],
         refusals=[
-            Problem(
-                ProblemKind.POOLER_REFUSES_LOGIN, "pgbouncer1 : l'application n'entre pas (CANARY)"
-            )
+            Finding(Code.POOLER_REFUSES_LOGIN, "pgbouncer1 : l'application n'entre pas (CANARY)")
         ],
     )
     monkeypatch.setattr(parts.status, "observe", lambda _: seen)

@@ -84,3 +84,13 @@ def test_programs_that_citadelle_starts_exist(call, file):
     assert names
     for name in names:
         assert (ROOT / "docker" / file.format(name)).is_file()
+
+
+def test_page_finds_the_modules_that_it_imports(build_context):
+    """One of them is written by the build, and a missing one would leave the page blank."""
+    page = build_context / "watch" / "page"
+    scripts = "".join(path.read_text(encoding="utf-8") for path in page.glob("*.js"))
+    imported = set(re.findall(r'from "\./(.+)"', scripts))
+
+    assert "thresholds.js" in imported
+    assert imported <= {path.name for path in page.iterdir()}

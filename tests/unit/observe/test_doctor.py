@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from citadelle.model.drift import Drift, Effect
-from citadelle.observe import doctor
-from citadelle.observe.doctor_advice import Advice, Facts, Urgency
+from citadelle.model.finding import Finding, Severity
+from citadelle.observe import doctor, judgement
+from citadelle.observe.doctor_advice import Facts
 from tests.unit import factory
 from tests.unit.observe.test_status import replica, status_with
 
@@ -37,7 +38,6 @@ QUIET: Facts = {
     "holders": [],
     "blockers": [],
     "bloat": [],
-    "disks": [],
     "keys_ahead": [],
     "keys_unread": [],
     "unidentified": [],
@@ -53,7 +53,6 @@ QUIET: Facts = {
     "unfrozen": [{"base": "app", "kind": "age", "name": "public.actes", "worker": 4242}],
     "feedback": [],
     "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
-    "arrivals": [{"name": "dossiers", "follows": True}],
     "transactions": [
         {"pid": 7, "name": "app_owner", "state": "active", "seconds": 20, "base": "app", "age": 0}
     ],
@@ -79,11 +78,10 @@ SESSIONS = {"base": "app", "name": "app_owner", "sessions": 20, "seconds": 4}
 IDLE = SESSIONS | {"locked": False, "pids": [41, 42], "application": "facturation"}
 BLOCKER = SESSIONS | {"pid": 41, "state": "idle in transaction", "heads": [41]}
 BLOCKER |= {"stopped": 20, "statements": []}
-DISK = {"node": "backup1", "content": "dépôt", "bytes": 1e12, "free": 2e11, "growth": 2e10}
 LOCKED_OUT = Drift("database", "app", "CONNECTION LIMIT", "0", "aucune", Effect.CLOSES)
 
 
-def advised(**rows: dict[str, Any]) -> list[Advice]:
+def advised(**rows: dict[str, Any]) -> list[Finding]:
     """Return the advice on a quiet server of which some rows differ."""
     changed = {name: [(QUIET[name] or [{}])[0] | row] for name, row in rows.items()}
     return [advice for rule in doctor.RULES for advice in rule(QUIET | changed)]
@@ -94,49 +92,54 @@ def test_quiet_server_needs_nothing() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rows", "words", "urgency"),
+    ("rows", "words", "severity"),
     [
-        ({"identifiers": {"multixact_age": 1_300_000_000}}, "de multixacts", Urgency.NOW),
-        ({"identifiers": {"age": 600_000_000}}, "600 millions", Urgency.SOON),
-        ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Urgency.NOW),
+        ({"identifiers": {"multixact_age": 1_300_000_000}}, "de multixacts", Severity.URGENT),
+        ({"identifiers": {"age": 600_000_000}}, "600 millions", Severity.WARNING),
+        ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Severity.URGENT),
         (
             {"feedback": {"name": "pg2", "age": 2 * 10**6, "active": True}},
             "pg2 retient VACUUM",
-            Urgency.SOON,
+            Severity.WARNING,
         ),
-        ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Urgency.SOON),
-        ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Urgency.SOON),
-        ({"arrivals": {"follows": False}}, "dossiers", Urgency.NOW),
-        ({"transactions": {"seconds": 7200}}, "2 h 00 min", Urgency.SOON),
-        ({"connections": {"used": 280}}, "280", Urgency.SOON),
-        ({"pools": WAITING}, "12 clients", Urgency.SOON),
-        ({"tables": {"dead": 900_000}}, "lignes mortes", Urgency.SOON),
-        ({"tables": {"analyzed": False}}, "jamais analysées", Urgency.LATER),
+        ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Severity.WARNING),
+        ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Severity.WARNING),
+        ({"transactions": {"seconds": 7200}}, "2 h 00 min", Severity.WARNING),
+        ({"connections": {"used": 280}}, "280", Severity.WARNING),
+        ({"pools": WAITING}, "12 clients", Severity.WARNING),
+        ({"tables": {"dead": 900_000}}, "lignes mortes", Severity.WARNING),
+        ({"tables": {"analyzed": False}}, "jamais analysées", Severity.NOTICE),
         (
             {"indexes": {"base": "DPI", "name": "i", "leftover": True}},
             "DPI, index invalide : i",
-            Urgency.SOON,
+            Severity.WARNING,
         ),
-        ({"unseen": {"base": "DPI", "reason": "lock timeout"}}, "DPI : pas examinée", Urgency.SOON),
-        ({"databases": {"closed": True, "declared": False}}, "app : fermée", Urgency.LATER),
-        ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),
-        ({"sequences": {"column": "t.parent", "used": 0.9998}}, "colonne t.parent", Urgency.NOW),
-        ({"drift": {"drift": LOCKED_OUT}}, "app, CONNECTION LIMIT : 0", Urgency.NOW),
-        ({"blockers": BLOCKER | {"seconds": 30}}, "41 (app_owner", Urgency.NOW),
-        ({"disks": DISK | {"days": 9.5}}, "(dépôt) : plein dans 9 jours", Urgency.SOON),
-        ({"disks": DISK | {"days": 40}}, "40 jours, à 20,0 Go par jour", Urgency.LATER),
-        ({"spills": {"bytes": 10**11}}, "93 Gio", Urgency.LATER),
-        ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
+        (
+            {"unseen": {"base": "DPI", "reason": "lock timeout"}},
+            "DPI : pas examinée",
+            Severity.WARNING,
+        ),
+        ({"databases": {"closed": True, "declared": False}}, "app : fermée", Severity.NOTICE),
+        ({"sequences": {"used": 0.93}}, "93 %", Severity.WARNING),
+        (
+            {"sequences": {"column": "t.parent", "used": 0.9998}},
+            "colonne t.parent",
+            Severity.URGENT,
+        ),
+        ({"drift": {"drift": LOCKED_OUT}}, "app, CONNECTION LIMIT : 0", Severity.URGENT),
+        ({"blockers": BLOCKER | {"seconds": 30}}, "41 (app_owner", Severity.URGENT),
+        ({"spills": {"bytes": 10**11}}, "93 Gio", Severity.NOTICE),
+        ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Severity.NOTICE),
     ],
 )
 def test_each_exceeded_threshold_gives_advice(
-    rows: dict[str, dict[str, Any]], words: str, urgency: Urgency
+    rows: dict[str, dict[str, Any]], words: str, severity: Severity
 ) -> None:
     """Each figure over its threshold gives one piece of advice, with a reason and a remedy."""
     (found,) = advised(**rows)
 
-    assert words in found.seen
-    assert found.urgency == urgency
+    assert words in found.text
+    assert found.severity == severity
     assert found.reason
     assert found.remedy
 
@@ -157,10 +160,10 @@ def test_drop_is_advised_only_on_a_restore_s_record(declared, kept_from, drop, c
 @pytest.mark.parametrize("shortage", [{"pools": WAITING}, {"connections": {"used": 280}}])
 def test_idle_transactions_are_named_once_clients_wait(shortage):
     """Even recent ones are named, and a larger pool is then no longer advised."""
-    (named,) = [one for one in advised(holders=IDLE, **shortage) if one.urgency == Urgency.NOW]
+    (named,) = [one for one in advised(holders=IDLE, **shortage) if one.severity == Severity.URGENT]
 
-    assert "app_owner : 20 transactions ouvertes" in named.seen
-    assert "facturation" in named.seen
+    assert "app_owner : 20 transactions ouvertes" in named.text
+    assert "facturation" in named.text
     assert "pg_terminate_backend(41), pg_terminate_backend(42)" in named.remedy
     assert advised(pools=WAITING)[0] not in advised(holders=IDLE, **shortage)
 
@@ -177,9 +180,10 @@ def test_idle_transactions_that_hinder_nobody_are_not_named():
 def test_runtime_drift_is_told_once(effect):
     """`status` reports the same drift, which the doctor must not list twice."""
     drift = Drift("haproxy", "haproxy1", "serveur ro/pg3", "drain", "ready", effect)
-    found = doctor.advise(replace(status_with(), runtime_drift=[drift]), QUIET)
+    closing = [*judgement.closing_drift([drift])]
+    found = doctor.advise(replace(status_with(), runtime_drift=[drift], diagnosed=closing), QUIET)
 
-    assert sum("ro/pg3" in advice.seen for advice in found) == 1
+    assert sum("ro/pg3" in advice.text for advice in found) == 1
 
 
 def test_most_urgent_first() -> None:
@@ -187,8 +191,17 @@ def test_most_urgent_first() -> None:
     later = QUIET | {"reads": [{"cached": 10**7, "read": 10**8}]}
     found = doctor.advise(status_with(), later)
 
-    assert [advice.urgency for advice in found] == sorted(advice.urgency for advice in found)
-    assert found[0].urgency == Urgency.NOW
+    assert [advice.severity for advice in found] == sorted(advice.severity for advice in found)
+    assert found[0].severity == Severity.FAILURE
+
+
+def test_json_keeps_its_documented_keys_and_words():
+    found = [*advised(lost={"text": "x"}), *advised(connections={"used": 280})]
+    found += advised(tables={"analyzed": False})
+    rows = [doctor.as_json(one) for one in found]
+
+    assert [row["urgency"] for row in rows] == ["now", "soon", "later"]
+    assert [*rows[0]] == ["urgency", "seen", "reason", "remedy"]
 
 
 def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
@@ -204,8 +217,8 @@ def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.parametrize(
     ("mode", "near", "expected"),
     [
-        ("asynchrone", [], [Urgency.NOW]),
-        ("asynchrone", [replica()], [Urgency.LATER]),
+        ("asynchrone", [], [Severity.URGENT]),
+        ("asynchrone", [replica()], [Severity.NOTICE]),
         ("secours", [replica()], []),
     ],
 )
@@ -213,7 +226,7 @@ def test_remote_replica_is_proposed_as_the_second_copy(mode, near, expected):
     topology = factory.topology(REMOTE_REPLICATION=mode, SYNCHRONOUS_STRICT="non")
     seen = status_with(*near, replica("replica", name="pg3"), topology=topology)
 
-    assert [a.urgency for a in doctor.advise(seen, QUIET) if "=secours" in a.remedy] == expected
+    assert [a.severity for a in doctor.advise(seen, QUIET) if "=secours" in a.remedy] == expected
 
 
 def test_wraparound_advice_names_the_table_and_its_worker():

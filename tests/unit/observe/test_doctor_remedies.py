@@ -19,11 +19,9 @@ MODULES = (
     "tests/machines/test_cluster_clients.py",
 )
 CANNOT_BE_PLAYED = {
-    "imports": "The command only shows the error; its cure depends on the other server.",
     "session_needs": "The remedy is in the application, and the advice stays for 24 hours.",
     "temporary_files": "The role is unknown, and the counter only falls over days of work.",
     "cache_hit_ratio": "The ratio covers all the reads since the statistics were reset.",
-    "filling_disks": "The remedy is a larger disk; tests/watch/test_forecast.py plays its effect.",
 }
 
 

@@ -13,11 +13,12 @@ from citadelle.backup.repository import Backup, Repository
 from citadelle.clients import postgres
 from citadelle.clients.etcd import Member as Etcd
 from citadelle.clients.patroni import Member
+from citadelle.databases import access
 from citadelle.databases.access import Refusal
 from citadelle.model.drift import Drift, Effect
-from citadelle.model.problem import Problem, ProblemKind, joined
+from citadelle.model.finding import Code, Finding, Severity, joined
 from citadelle.model.topology import Topology
-from citadelle.observe import show
+from citadelle.observe import judgement, show
 from citadelle.observe.snapshot import Status
 from tests.laboratory import CONTAINERS, ETCD
 from tests.unit import factory
@@ -41,6 +42,13 @@ def status_with(
 def replica(role: str = "sync_standby", state: str = "streaming", name: str = "pg2") -> Member:
     """Return a member that follows."""
     return Member(name, role, state, 1, 0)
+
+
+def well() -> Status:
+    """Return the status of a healthy cluster."""
+    members = [replica("leader", "running", "pg1"), replica(), replica("replica", name="pg3")]
+    etcd = [Etcd(name, healthy=True, leader=name == ETCD[0]) for name in ETCD]
+    return replace(status_with(*members), etcd=etcd)
 
 
 def first_member_json(status_: Status) -> dict[str, Any]:
@@ -132,19 +140,33 @@ def test_state_is_no_markup_and_drives_no_terminal() -> None:
     assert "\x1b" not in found
 
 
-def test_json_has_the_warnings() -> None:
-    """Monitoring tools read the JSON rather than the table."""
-    topology = factory.topology(pgbouncer2={"datacenter": "dc1"})
+@pytest.mark.parametrize(
+    ("severity", "blocks", "key"),
+    [
+        (Severity.FAILURE, True, "problems"),
+        (Severity.UNHEALTHY, False, "problems"),
+        (Severity.URGENT, False, "warnings"),
+        (Severity.WARNING, False, "warnings"),
+        (Severity.NOTICE, False, None),
+    ],
+)
+def test_severity_alone_decides_who_reads_a_finding(severity, blocks, key):
+    finding = Finding(Code.SLOT, "vu", remedy="à faire", graded=severity)
+    found = replace(well(), diagnosed=[finding])
+    whole = found.as_json()
 
-    assert len(status_with(topology=topology).as_json()["warnings"]) == 1
+    assert bool(found.obstacles()) is blocks
+    assert whole["healthy"] is (key != "problems")
+    for name in ("problems", "warnings"):
+        assert whole[name] == (["vu : à faire"] if name == key else [])
+    assert found.report() == [finding]
 
 
-def test_refused_connections_are_a_warning() -> None:
-    """The cluster is still healthy when a client reaches its connection limit."""
-    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, crowded=["haproxy1 a refusé"])
+@pytest.mark.parametrize(("code", "expected"), [(Code.DAMAGED, False), (Code.STALLED, True)])
+def test_damaged_standby_is_not_promotable(code, expected):
+    found = replace(status_with(replica()), diagnosed=[Finding(code, "", "pg2")])
 
-    assert "haproxy1 a refusé" in found.warnings()
-    assert "haproxy1" not in joined(found.problems())
+    assert first_member_json(found)["promotable_without_loss"] is expected
 
 
 @pytest.mark.parametrize("day", [date(2026, 12, 1), None])
@@ -188,24 +210,24 @@ def test_maintenance_is_a_problem(*, paused: bool) -> None:
 @pytest.mark.parametrize("closed", [True, False])
 def test_pooler_that_takes_nobody_is_a_problem(*, closed: bool) -> None:
     """The container may be healthy while no client can connect."""
-    refusals = [Problem(ProblemKind.POOLER_CLOSED, "fermé", "pgbouncer1")] if closed else []
+    refusals = [Finding(Code.POOLER_CLOSED, "fermé", "pgbouncer1")] if closed else []
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, refusals=refusals)
 
-    assert found.has(ProblemKind.POOLER_CLOSED) is closed
+    assert found.has(Code.POOLER_CLOSED) is closed
     assert found.closed == (["pgbouncer1"] if closed else [])
 
 
 @pytest.mark.parametrize(
     ("problem", "blocks"),
     [
-        (Problem(ProblemKind.DAMAGED, "Des pages de pg2 sont abîmées", "pg2"), False),
-        (Problem(ProblemKind.STARTUP_FAILURE, "La passerelle s'arrête", "pg2-gw"), False),
-        (Problem(ProblemKind.DAMAGED, "pg2 a copié des pages abîmées de pg1", "pg1"), True),
-        (Problem(ProblemKind.NO_PRIMARY, "pg2 seul a toutes les écritures"), True),
+        (Finding(Code.DAMAGED, "Des pages de pg2 sont abîmées", "pg2"), False),
+        (Finding(Code.STARTUP_FAILURE, "La passerelle s'arrête", "pg2-gw"), False),
+        (Finding(Code.DAMAGED, "pg2 a copié des pages abîmées de pg1", "pg1"), True),
+        (Finding(Code.NO_PRIMARY, "pg2 seul a toutes les écritures"), True),
     ],
 )
 def test_wording_does_not_decide_what_blocks_an_operation(problem, blocks):
-    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, causes=[problem])
+    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, diagnosed=[problem])
 
     assert (problem in found.obstacles(without=["pg2"])) is blocks
 
@@ -221,29 +243,24 @@ def test_misplaced_etcd_leader_is_told(chief: str, expected: str | None) -> None
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("findings", "words"),
     [
-        ({"closed_databases": {"app": Refusal("app", "read_only")}}, "refuse les écritures"),
-        ({"closed_databases": {"app": Refusal("app", "pooler_lookup")}}, "« invoke up » le répare"),
-        ({"stalled_imports": ["dpi 2"]}, "« invoke db.import 'dpi 2' »"),
+        (access.findings({"app": Refusal("app", "read_only")}), "refuse les écritures"),
+        (access.findings({"app": Refusal("app", "pooler_lookup")}), "« invoke up » le répare"),
+        (judgement.stalled_imports(["dpi 2"]), "« invoke db.import 'dpi 2' »"),
         (
-            {
-                "runtime_drift": [
-                    Drift("haproxy", "haproxy1", "rw", "maint", "ready", Effect.CLOSES)
-                ]
-            },
+            judgement.closing_drift(
+                [Drift("haproxy", "haproxy1", "rw", "maint", "ready", Effect.CLOSES)]
+            ),
             "--revert-drift",
         ),
     ],
 )
-def test_closed_access_is_unhealthy_and_blocks_no_operation(change, words):
+def test_closed_access_is_unhealthy_and_blocks_no_operation(findings, words):
     """One application's trouble must not keep the cluster from being maintained."""
-    members = [replica("leader", "running", "pg1"), replica(), replica("replica", name="pg3")]
-    etcd = [Etcd(name, healthy=True, leader=name == ETCD[0]) for name in ETCD]
-    well = replace(status_with(*members), etcd=etcd)
-    found = replace(well, **change).require().as_json()
+    found = replace(well(), diagnosed=[*findings]).require().as_json()
 
-    assert (well.healthy, found["healthy"]) == (True, False)
+    assert (well().healthy, found["healthy"]) == (True, False)
     assert [words in problem for problem in found["problems"]] == [True]
 
 

@@ -46,7 +46,7 @@ class Node:
             for key, value in self.stored.items()
         ]
         self.monitor.turn(Keys(PREFIX, rows), probe_error)
-        return " ".join(shown.warnings(factory.topology(), etcd.Keys(self.stored)))
+        return " ".join(map(str, shown.findings(factory.topology(), etcd.Keys(self.stored))))
 
 
 @pytest.fixture

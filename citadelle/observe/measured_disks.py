@@ -1,15 +1,19 @@
-"""Say when each disk will be full, from the forecast of config/watch/alertes.yml.j2."""
+"""Judge the disks that Prometheus measures, and the forecast of config/watch/alertes.yml.j2."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity, size
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
+from citadelle.model.finding import Code, Finding, grade
 from citadelle.model.topology.disk_layout import GAUGES, node_of
-from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
+from citadelle.observe.disks import NEARLY_FULL, REMEDY
+from citadelle.observe.doctor_advice import Row
+from citadelle.shared import thresholds
 
 SERIES = {
     "node_filesystem_size_bytes": "bytes",
@@ -17,14 +21,12 @@ SERIES = {
     "disque:croissance_par_jour": "growth",
     "disque:jours_restants": "days",
 }
-# DisqueBientotPlein fires at the first delay.
-SOON_DAYS, NAMED_DAYS = 14, 60
 CONTENTS = {"wal": "WAL", "log": "journaux", "data": "données"}
 
 
-def read(cluster: Cluster) -> list[Row]:
+def read(cluster: Cluster, monitor: str = "") -> list[Row]:
     """Return the measured disks; raise CitadelleError if no monitoring node answers."""
-    return rows_of(Prometheus(cluster).query(f'{{__name__=~"{"|".join(SERIES)}"}}'))
+    return rows_of(Prometheus(cluster, node=monitor).query(f'{{__name__=~"{"|".join(SERIES)}"}}'))
 
 
 def rows_of(samples: list[Row]) -> list[Row]:
@@ -52,14 +54,41 @@ def forecast(row: Row) -> str:
     return f"plein dans {delay}, à {size(row['growth'])} par jour"
 
 
-def filling_disks(facts: Facts) -> Iterator[Advice]:
-    """Name the disks that will be full within two months."""
-    for row in facts["disks"]:
-        if row["days"] is not None and row["days"] < NAMED_DAYS:
-            yield Advice(
-                Urgency.SOON if row["days"] < SOON_DAYS else Urgency.LATER,
+def findings(cluster: Cluster, running: Collection[str]) -> list[Finding]:
+    """Return the disks that are filling up, if the monitoring runs."""
+    monitor = next((node for node in cluster.topology.watch if node in running), None)
+    if not monitor:
+        return []
+    try:
+        rows = read(cluster, monitor)
+    except CitadelleError:  # `status` must answer without it
+        text = (
+            f"la place libre d'etcd et du dépôt n'a pas pu être vérifiée : {monitor} ne donne pas "
+            "ses mesures (« invoke doctor »)"
+        )
+        return [Finding(Code.UNEXAMINED, text, monitor)]
+    return [*_nearly_full(rows, cluster.pg), *filling_disks(rows)]
+
+
+def _nearly_full(rows: list[Row], pg: Collection[str]) -> Iterator[Finding]:
+    for row in rows:
+        is_low = grade(100 * row["free"] / row["bytes"], thresholds.DISK_FREE_PERCENT)
+        # The PostgreSQL nodes report their own disks, even without the monitoring.
+        if is_low and row["node"] not in pg:
+            text = f"le disque de {row['node']} {NEARLY_FULL}"
+            yield Finding(Code.DISK_SPACE, text, row["node"], remedy=REMEDY)
+
+
+def filling_disks(rows: list[Row]) -> Iterator[Finding]:
+    """Name the disks that the forecast says will soon be full."""
+    for row in rows:
+        if row["days"] is not None and (severity := grade(row["days"], thresholds.DISK_LEFT_DAYS)):
+            yield Finding(
+                Code.FILLING_DISK,
                 f"Disque de {row['node']} ({row['content']}) : {forecast(row)}",
+                row["node"],
                 f"Il reste {size(row['free'])} sur {size(row['bytes'])}.",
                 "agrandissez-le, ou faites-y de la place : « invoke doctor --space » "
                 "(docs/alertes.md#disquebientotplein)",
+                graded=severity,
             )

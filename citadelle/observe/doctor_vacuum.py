@@ -8,10 +8,7 @@ from itertools import product
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.model.finding import Code, Finding, Severity, grade
 from citadelle.model.parsing.quoting import literal
-from citadelle.observe import (
-    doctor_locks,
-    notify_queue,
-)
+from citadelle.observe import doctor_locks, notify_queue
 from citadelle.observe.doctor_advice import Facts, Row
 from citadelle.observe.remedies import as_superuser, terminate
 from citadelle.shared import thresholds

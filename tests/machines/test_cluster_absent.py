@@ -15,12 +15,14 @@ def jobs(cluster):
     yield found
     cluster.home.env_file.write_text(variables)
     cluster.home.databases.unlink(missing_ok=True)
-    found.run("up")
+    found.run("up", "--yes")
     found.run("restore.forget", "--yes")
     ensure_primary(cluster, "pg1")
 
 
-@pytest.mark.parametrize("server", ["srv2", "srv3", "srv1"])
+@pytest.mark.parametrize(
+    "server", [pytest.param("srv2", marks=pytest.mark.variant), "srv3", "srv1"]
+)
 def test_ordinary_jobs_with_a_server_off(lab, jobs, server):
     """Without srv1, the cluster is also restored, since that is usually done on pg1."""
     name = f"sans_{server}"
@@ -29,7 +31,7 @@ def test_ordinary_jobs_with_a_server_off(lab, jobs, server):
         if server == "srv1":
             jobs.restore_cluster(name)
         jobs.declare_roles(**{name: {"networks": [ELSEWHERE]}})
-        jobs.change_setting()
+        jobs.change_setting("--yes")
         assert f"Fait, sauf sur {server}" in jobs.run("certs.renew", code=2)
         assert "sur cette machine" in jobs.run("restart", jobs.absent[0], "--yes", code=2)
         assert jobs.status()["absent_nodes"] == sorted(jobs.absent)

@@ -1,4 +1,4 @@
-"""Find the sequences that are behind their table, as after rows were copied in with their keys."""
+"""Find the sequences that run out of values, or that are behind their table after a copy."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from pathlib import Path
 
 from citadelle.base.numbers import count, quantity
 from citadelle.databases.every_database import Answers
+from citadelle.model.finding import Code, Finding, Severity, grade
 from citadelle.model.parsing.quoting import literal
-from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
+from citadelle.observe.doctor_advice import Facts, Row
 from citadelle.observe.remedies import as_owner
+from citadelle.shared import thresholds
 
 SCRIPT = Path(__file__).with_suffix(".sql").read_text(encoding="utf-8")
 # A session keeps about 12 kB for each table that it has opened, so it reads only one of these
@@ -65,7 +67,7 @@ def facts_of(readings: Iterable[Answers]) -> Facts:
     return found
 
 
-def late_sequences(facts: Facts) -> Iterator[Advice]:
+def late_sequences(facts: Facts) -> Iterator[Finding]:
     """Name each sequence once, even if it feeds several tables or partitions."""
     declared = {row["name"] for row in facts["databases"] if row["declared"]}
     keys: dict[tuple[str, str], list[Row]] = defaultdict(list)
@@ -80,12 +82,14 @@ def late_sequences(facts: Facts) -> Iterator[Advice]:
         if not is_urgent:
             reason = f"Dans {count(free)} numéros, une insertion échouera (duplicate key)."
         is_owned = base in declared and not row["is_superuser"]
-        yield Advice(
-            Urgency.NOW if is_urgent else Urgency.SOON,
+        yield Finding(
+            Code.LATE_SEQUENCE,
             f"Base {base} : la séquence {sequence} va donner {count(row['upcoming'])}, alors que "
             f"{row['root']}.{row['column']} contient déjà {count(row['furthest'])}",
+            base,
             f"Des lignes ont été copiées avec leur clé. {reason}",
             as_owner(_setval(row), base, declared=is_owned),
+            graded=Severity.URGENT if is_urgent else Severity.WARNING,
         )
 
 
@@ -102,7 +106,7 @@ def _setval(row: Row) -> str:
     return sql
 
 
-def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
+def unchecked_sequences(facts: Facts) -> Iterator[Finding]:
     """Say which tables were not compared with their sequences."""
     tables: dict[tuple[str, str], set[str]] = defaultdict(set)
     for row in facts["keys_unread"]:
@@ -111,10 +115,47 @@ def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
         what = min(names) or "ses tables"
         if len(names) > 1:
             what += f" et de {quantity(len(names) - 1, 'autre table')}"
-        yield Advice(
-            Urgency.LATER,
+        yield Finding(
+            Code.UNEXAMINED,
             f"Base {base} : les clés de {what} n'ont pas été lues ({reason})",
+            base,
             "Une séquence en retard sur ces clés ne serait pas nommée ici.",
             "si des insertions y échouent (duplicate key), comparez la plus grande clé à sa "
             "séquence",
+            graded=Severity.NOTICE,
+        )
+
+
+def exhausted_sequences(facts: Facts) -> Iterator[Finding]:
+    """Name the sequences and the integer columns that are running out of values."""
+    # A serial column overflows together with its sequence: one piece of advice is enough.
+    narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
+    sequences = {
+        (r["base"], r["name"], r["used"]): r for r in facts["sequences"] if not r["column"]
+    }
+    for row in facts["sequences"]:
+        severity = grade(100 * row["used"], thresholds.SEQUENCE_PERCENT)
+        if severity is None:
+            continue
+        source = f"séquence {row['name']}" if row["name"] else "clé étrangère"
+        numbers, remedy = (
+            "des numéros",
+            as_owner(row["widen"], row["base"], declared=row["declared"]),
+        )
+        if row["column"]:
+            numbers += f" de la colonne {row['column']}"
+            statements = [row["widen"]]
+            if sequence := sequences.get((row["base"], row["name"], row["used"])):
+                statements.append(sequence["widen"])
+            remedy = "passez la colonne en bigint, ce qui bloque la table pendant sa réécriture : "
+            remedy += as_owner("; ".join(statements), row["base"], declared=row["declared"])
+        elif (row["base"], row["name"], row["used"]) in narrow:
+            continue
+        yield Finding(
+            Code.EXHAUSTED_SEQUENCE,
+            f"Base {row['base']}, {source} : {int(100 * row['used'])} % {numbers} sont pris",
+            row["base"],
+            "Au dernier, toute insertion échoue.",
+            remedy,
+            graded=severity,
         )

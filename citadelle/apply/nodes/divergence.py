@@ -47,8 +47,16 @@ def reached_timeline(control: Mapping[str, str]) -> int:
 
 
 def forks(history: str) -> dict[int, str]:
-    """Return the position at which a history file leaves each earlier timeline."""
-    return {int(timeline): position for timeline, position in FORK.findall(history)}
+    """Return the position at which a history file leaves each earlier timeline.
+
+    After a PITR to before a failover, the file still gives the earlier timelines the ends that they
+    had. None of them goes beyond the lowest end that follows it.
+    """
+    rows = FORK.findall(history)
+    positions = [position for _, position in rows]
+    return {
+        int(timeline): min(positions[rank:], key=lsn) for rank, (timeline, _) in enumerate(rows)
+    }
 
 
 def has_commits_after(

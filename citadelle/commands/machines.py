@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
-from itertools import groupby
 
 from invoke.context import Context
 from invoke.exceptions import Exit
@@ -83,25 +81,23 @@ def flows(_c: Context, form: str = "") -> None:
     Exemple : invoke flows --form csv > flux.csv
     """
     from citadelle.machines import firewall_rules
-    from citadelle.model.network.firewall import OpenPort, open_ports_with_vip
+    from citadelle.model.network.firewall import open_ports_with_vip
 
     with handle_errors():
         cluster = current_cluster()
-        firewalls: dict[str, Callable[[list[OpenPort]], str]] = {
-            "nftables": lambda rows: firewall_rules.nftables(rows, cluster.name),
-            "firewalld": firewall_rules.firewalld,
-        }
         found = open_ports_with_vip(cluster.topology)
+        # A server of the site has other clients, which these rules would shut out.
+        own = [one for one in found if one.machine in cluster.topology.machines]
         if not form:
             console.print(firewall_rules.as_table(found))
         elif form == "csv":
             sys.stdout.write(firewall_rules.as_csv(found))
-        elif form in firewalls:
-            ruled = (endpoint for endpoint in found if endpoint.ruled)
-            for _, rows in groupby(ruled, key=lambda endpoint: endpoint.machine):
-                sys.stdout.write(firewalls[form]([*rows]))
+        elif form == "nftables":
+            sys.stdout.write(firewall_rules.nftables(own, cluster.name))
+        elif form == "firewalld":
+            sys.stdout.write(firewall_rules.firewalld(own))
         else:
-            raise CitadelleError(f"« {form} » : attendu csv, {', '.join(firewalls)}.")
+            raise CitadelleError(f"« {form} » : attendu csv, nftables, firewalld.")
 
 
 @task(

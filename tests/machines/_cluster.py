@@ -115,9 +115,9 @@ def reinstall(lab: Laboratory, name: str) -> None:
 
 def open_firewalls(lab: Laboratory, cluster: Cluster) -> None:
     """Run on each server the lines for VRRP that `invoke flows` gives."""
-    for block in invoke(cluster, "flows", "--form", "firewalld").split("# ")[1:]:
-        name, *lines = block.splitlines()
-        lab.hosts[name].sh("\n".join(line for line in lines if "--direct" not in line))
+    lines = invoke(cluster, "flows", "--form", "firewalld").splitlines()
+    for machine in cluster.topology.machines:
+        lab.hosts[machine.name].sh("\n".join(line for line in lines if "--direct" not in line))
 
 
 @contextmanager

@@ -41,12 +41,6 @@ class OpenPort:
     # When this is true, ``port`` is VRRP's IP protocol number, not a TCP port.
     vrrp: bool = False
 
-    @property
-    def ruled(self) -> bool:
-        """Tell whether a firewall rule applies: not to the VIP, a DNS server or a DNS name."""
-        real = self.machine.name != VIRTUAL
-        return real and self.target != DNS and not dns_names.is_name(self.machine.address)
-
 
 def open_ports(topology: Topology) -> list[OpenPort]:
     """Return each port that must be open, once, by machine in the order of ``machines.yml``."""

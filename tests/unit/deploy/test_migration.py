@@ -1,14 +1,19 @@
 """Test the conversion of the records that earlier releases left on a cluster."""
 
+import shutil
+
+from citadelle.base.workspace import Home
 from citadelle.deploy import compose
 from citadelle.deploy.migration import records
+from tests.unit import factory
 
 
-def test_images_of_1_4_0_all_have_the_tag_of_the_set(certified_cluster):
-    home = certified_cluster.home
-    home.compose_env.write_text(f"CLUSTER_NAME={certified_cluster.name}\nIMAGE_TAG=abc\n")
+def test_images_of_1_4_0_all_have_the_tag_of_the_set(certified_cluster, tmp_path):
+    home = Home(shutil.copytree(certified_cluster.home.path, tmp_path / "home"))
+    cluster = factory.cluster(home)
+    home.compose_env.write_text(f"CLUSTER_NAME={cluster.name}\nIMAGE_TAG=abc\n")
 
-    assert compose.image(certified_cluster, "pod") == f"{certified_cluster.name}/pod:abc"
+    assert compose.image(cluster, "pod") == f"{cluster.name}/pod:abc"
 
 
 def test_current_variables_are_unchanged(certified_cluster):

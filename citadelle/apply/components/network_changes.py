@@ -56,7 +56,8 @@ def stop_if_incompatible(cluster: Cluster, steps: Steps) -> None:
     Raises:
         CitadelleError: with nothing stopped, when another container is on such a network.
     """
-    networks, is_older = _renumbered(cluster), older_images.are_used(cluster)
+    networks = _renumbered(cluster)
+    is_older = older_images.are_used(cluster)
     if not (networks or is_older):
         return
     attached = {name for network in networks for name in network.members}

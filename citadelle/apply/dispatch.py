@@ -20,7 +20,7 @@ from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.state import access_rules
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
+from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations
 from citadelle.databases.declared import RefusedError
@@ -87,7 +87,7 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
         collations.ensure(collations.on_primary(cluster), operation.steps)
         return
     title = f"{planner.TITLES[action.kind]} : {planner.targets(batch)}"
-    with operation.steps.step(title) as report:
+    with operation.steps.step(title) as report, postgres.many_queries(cluster.topology):
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
             if any(reloadable.PARAMETERS in reloaded.files for reloaded in batch):

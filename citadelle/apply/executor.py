@@ -37,7 +37,7 @@ from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.base.waiting import wait_until
-from citadelle.clients import engine
+from citadelle.clients import engine, postgres
 from citadelle.deploy import reloadable
 from citadelle.model.cluster import Cluster
 from citadelle.model.finding import joined
@@ -296,10 +296,11 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     if not pause_container:
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
     # Deliver with the running image: newer images may not be built yet.
-    if certificates:
-        _renew_certificates(operation, plan, pause_container.image)
-    else:
-        _apply_without_restart(operation, plan, pause_container.image)
+    with postgres.many_queries(cluster.topology):
+        if certificates:
+            _renew_certificates(operation, plan, pause_container.image)
+        else:
+            _apply_without_restart(operation, plan, pause_container.image)
     warn(*absence.notes(cluster.topology))
 
 

@@ -17,7 +17,7 @@ from citadelle.apply.plan.rollout import PENDING
 from citadelle.apply.record import conflicts, recording
 from citadelle.backup import backups
 from citadelle.base.progress import Steps, console, plain, warn
-from citadelle.clients import etcd_users
+from citadelle.clients import etcd_users, postgres
 from citadelle.databases import access, collations
 from citadelle.deploy import compose
 from citadelle.deploy.images import freshness
@@ -50,7 +50,11 @@ def finish(operation: OperationContext, plan: Plan) -> Status | None:
 
     trouble = _application_trouble(cluster, plan)
     outdated_collations = None
-    with steps.step(readiness.probe_title(trouble)), ThreadPoolExecutor() as pool:
+    with (
+        steps.step(readiness.probe_title(trouble)),
+        postgres.many_queries(cluster.topology),
+        ThreadPoolExecutor() as pool,
+    ):
         if postgres_is_current:
             on_primary = collations.on_primary(cluster)
             outdated_collations = pool.submit(collations.may_be_outdated, on_primary)

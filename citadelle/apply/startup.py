@@ -17,7 +17,7 @@ from citadelle.backup import backups
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
-from citadelle.clients import engine, etcd, etcd_users, pgbouncer
+from citadelle.clients import engine, etcd, etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, declared, extensions
 from citadelle.deploy import compose, delivery, images
@@ -68,7 +68,8 @@ def start(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
     with steps.step("PostgreSQL : primaire"):
         _start_postgres(cluster, ran, spare)
     with steps.step("Comptes et configuration partagée") as report:
-        refused = reconcile(cluster, report)
+        with postgres.many_queries(cluster.topology):
+            refused = reconcile(cluster, report)
         records.convert_volumes(cluster)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
+
 from psycopg.conninfo import make_conninfo
 
 from citadelle.base import call_log
@@ -76,6 +78,11 @@ def run_sql(
     container = topology.container(node)
     with call_log.call("SQL", f"{node}/{database} {call_log.sql_verb(sql)}"):
         return engine.execute(container, *argv, stdin=sql.encode(), seconds=seconds)
+
+
+def many_queries(topology: Topology) -> AbstractContextManager[None]:
+    """Have `run_sql` use one exec for each node, in a block that stops no container."""
+    return engine.reusing(map(topology.container, topology.pg))
 
 
 def replica_lag(topology: Topology, leader: str | None) -> dict[str, float]:

@@ -151,10 +151,9 @@ def db_clone(_c: Context, source: str, name: str) -> None:
 
 
 def _many_queries() -> AbstractContextManager[None]:
-    from citadelle.clients import engine
+    from citadelle.clients import postgres
 
-    topology = available_cluster().topology
-    return engine.reusing(map(topology.container, topology.pg))
+    return postgres.many_queries(available_cluster().topology)
 
 
 def exit_if_incomplete(name: str, skipped: str) -> None:

@@ -91,9 +91,10 @@ def test_role_drop_puts_the_absent_replica_past_the_lag_limit(jobs):
 
 
 def test_remote_replica_can_be_made_the_second_copy(jobs):
+    """Commits wait while it restarts, since it is the only replica."""
     operator.change_env(jobs.home, REMOTE_REPLICATION="secours")
 
-    jobs.run("up")
+    jobs.run("up", "--yes")
 
     assert [one["role"] for one in jobs.status()["members"]] == ["leader", "sync_standby"]
 

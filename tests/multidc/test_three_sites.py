@@ -24,6 +24,8 @@ THREE = {
     "etcd2": {"datacenter": "remote"},
     "etcd3": {"datacenter": "temoin"},
 }
+# The remote node is left without a replica, so in strict mode its commits would wait for one.
+VARIABLES = {"REMOTE_REPLICATION": "synchrone", "SYNCHRONOUS_STRICT": "non"}
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -39,7 +41,7 @@ class Loss:
 @pytest.fixture(scope="module")
 def loss() -> Iterator[Loss]:
     """Every container of the preferred datacentre dies at once, while clients write."""
-    with raised("temoin", THREE, REMOTE_REPLICATION="synchrone") as arena:
+    with raised("temoin", THREE, **VARIABLES) as arena:
         sites = Sites(arena)
         sites.wait_synchronous(*(node for node in PG if node != sites.field.primary))
         seen = status.observe(arena)

@@ -23,6 +23,9 @@ from tests.operator import invoke
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
+# This is the longest time without a write, unless commits wait for a standby that is behind.
+GAP_SECONDS = 15
+
 
 @pytest.fixture(scope="module")
 def secours(arena):
@@ -52,8 +55,19 @@ def test_fault_meets_its_targets(cluster, fault):
     print(outcome.pooled.gap, outcome.pooled.errors, outcome.health_seconds, outcome.notes)
 
     assert outcome.failures() == []
-    # Waiting for the remote standby to catch up would take 40 s.
-    assert outcome.pooled.gap < 15
+    # On the narrow link, strict mode makes commits wait 40 s for the remote standby to catch up.
+    limit = outcome.fault.max_gap_seconds if fault.name == "lien-etroit" else GAP_SECONDS
+    assert outcome.pooled.gap < limit
+
+
+@pytest.mark.variant
+def test_commits_do_not_wait_for_a_late_standby_without_strict_mode(cluster):
+    (fault,) = named("lien-etroit")
+    with with_env(cluster, SYNCHRONOUS_STRICT="non") as lenient:
+        outcome = run.once(fault, FaultContext(lenient), run.instruments(lenient))
+
+    assert outcome.failures() == []
+    assert outcome.pooled.gap < GAP_SECONDS
 
 
 def test_waiting_commits_are_reported_until_the_remote_standby_is_level(cluster):

@@ -17,7 +17,7 @@ SUITE = "forky"
 PACKAGES = (
     *("docker.io", "docker-cli", "docker-compose", "docker-buildx", "iptables", "iproute2"),
     *("ca-certificates", "git", "mount", "procps", "python3"),
-    # This is Debian 13's Python, because a bundle has no wheels for a later one.
+    # This is Debian 13's Python, because testing's own may be newer than a bundle's wheels.
     "python3.13-venv",
 )
 # The system is cached between runs. Delete this folder to get the current packages.

@@ -174,13 +174,15 @@ def test_pitr(site, application):
 
 
 def test_promote(lab, site, application):
-    """The preferred datacentre loses its power."""
+    """The preferred datacentre loses its power, and the invalidated slot is made again."""
     slots.await_copies(site.cluster.topology, site.leader, "pg3")
     for name in ("srv1", "srv2"):
         lab.hosts[name].cut_power()
     said = site.task("dr.promote", "--confirm", promote.prepare(site.cluster, "pg3").sentence)
 
-    assert "Slots logiques (entrepot)" in said
+    assert "Les slots logiques seront invalidés (entrepot)" in said
+    assert "Slots logiques invalidés : entrepot." in said
+    site.task("db.slot", "entrepot", "--drop", "up")
     application.check(["pg3"])
 
 

@@ -17,6 +17,7 @@ from citadelle.clients import ssh
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import tunnel
 from citadelle.deploy import containers
+from citadelle.lab import sandbox
 from citadelle.machines import prepare
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -65,6 +66,14 @@ def servers(names, tmp_path_factory):
             yield laboratory
     finally:
         laboratory.stop()
+
+
+def empty_home(purpose: str) -> Home:
+    """Return a sandbox's home, without the keyring or the takeover that an interrupted run left."""
+    home = sandbox.home(purpose)
+    shutil.rmtree(home.path, ignore_errors=True)
+    home.path.mkdir(parents=True)
+    return home
 
 
 def accept_unencrypted(home):

@@ -19,6 +19,7 @@ from tests.machines._cluster import (
     RESERVE,
     UP_SECONDS,
     accept_unencrypted,
+    empty_home,
     invoke,
     servers,
 )
@@ -47,9 +48,7 @@ def machines(lab: Laboratory) -> list[Machine]:
 @pytest.fixture(scope="session")
 def prepared(lab: Laboratory) -> Cluster:
     """A cluster that has its files, certificates and prepared machines, and is not started."""
-    home = sandbox.home(PURPOSE)
-    for file in (home.env_file, home.machines, home.databases, home.compose_env, home.applied):
-        file.unlink(missing_ok=True)
+    home = empty_home(PURPOSE)
     env.create(home, sandbox.overrides(PURPOSE))
     home.machines.write_text(SEVERAL + RESERVE.format("{}"))
     accept_unencrypted(home)

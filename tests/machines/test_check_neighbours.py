@@ -18,7 +18,7 @@ from citadelle.machines import neighbours, port_collisions
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from tests import operator
-from tests.machines._cluster import BACK_SECONDS, invoke, problems
+from tests.machines._cluster import BACK_SECONDS, empty_home, invoke, problems
 from tests.machines._server import PASSWORD
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -41,9 +41,7 @@ BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 def describe(purpose, pg2_priority):
     """Return a cluster that has its certificates, and the default ports and subnet."""
-    home = sandbox.home(purpose)
-    for file in (home.env_file, home.machines, home.databases, home.compose_env, home.applied):
-        file.unlink(missing_ok=True)
+    home = empty_home(purpose)
     name = sandbox.overrides(purpose)["CLUSTER_NAME"]
     # In strict mode, a cluster of two PostgreSQL nodes can spare neither server.
     env.create(home, {"CLUSTER_NAME": name, "SYNCHRONOUS_STRICT": "non"})

@@ -56,7 +56,7 @@ TABLE = {
     "citadelle/backup/former_repositories.py": "machines",
     "citadelle/clients/oneoff/volume_transfer.py": "machines",
     "citadelle/deploy/placement.py": "machines",
-    "citadelle/deploy/migration/*": "compat lifecycle:environment",
+    "citadelle/deploy/migration/*": "compat lifecycle:environment machines:citadelle_upgrade",
     "config/keepalived/*": "machines",
     "docker/vip/*": "machines",
     "citadelle/deploy/images/*": "e2e:update lifecycle:next_year airgap_rpms airgap",

@@ -259,6 +259,12 @@ def _third_site_decides(topology: Topology) -> Iterator[str]:
             f"trois centres et REMOTE_REPLICATION={replication} : à la perte de "
             f"{preferred}, etcd survit mais personne n'est promu sans un humain"
         )
+    elif len(_remote_pg(topology)) == 1 and topology.settings.synchronous_strict == "oui":
+        yield (
+            f"trois centres et un seul PostgreSQL hors de {preferred} : à la perte de {preferred}, "
+            "il est promu, mais ses commits attendent un réplica ; ajoutez-en un hors de "
+            f"{preferred}, ou écrivez SYNCHRONOUS_STRICT=non"
+        )
 
 
 def _preferred_datacenter_alone_takes_over(topology: Topology) -> Iterator[str]:

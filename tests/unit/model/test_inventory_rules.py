@@ -209,7 +209,11 @@ def test_extremes_are_accepted(changes: dict[str, Any]) -> None:
             ["REMOTE_REPLICATION=synchrone : chaque commit attend le lien"],
         ),
         (
-            THREE | {"REMOTE_REPLICATION": "synchrone"},
+            THREE | {"REMOTE_REPLICATION": "synchrone", "SYNCHRONOUS_STRICT": "oui"},
+            ["trois centres et un seul PostgreSQL hors de dc1", "REMOTE_REPLICATION=synchrone"],
+        ),
+        (
+            THREE | {"REMOTE_REPLICATION": "synchrone", "SYNCHRONOUS_STRICT": "non"},
             ["REMOTE_REPLICATION=synchrone : chaque commit attend le lien"],
         ),
     ],

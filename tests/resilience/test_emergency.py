@@ -31,6 +31,13 @@ BLOCKED = "SELECT pid FROM pg_stat_activity WHERE {} = ANY (pg_blocking_pids(pid
 LOGGED_VERB = re.compile(r"(?<= )(SELECT|INSERT|ALTER) : (?=\w)")
 
 
+def exit_codes(task, errors, usual):
+    """Return the codes that a task may give; `trace` exits 1 when it names a gap in the trail."""
+    if task == "trace":
+        return (1,) if "Trace incomplète" in errors else (0,)
+    return (0, 1) if task == "status" else (usual,)
+
+
 def follow(scene, heading, examples=None, *, code=0):
     """Run a section's commands with this cluster's values for the examples; return the outputs."""
     s = scene.cluster.settings
@@ -48,7 +55,7 @@ def follow(scene, heading, examples=None, *, code=0):
         else:
             done = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
         output = done.stdout + done.stderr
-        assert done.returncode in ((0, 1) if argv[1] == "status" else (code,)), (printed, output)
+        assert done.returncode in exit_codes(argv[1], done.stderr, code), (printed, output)
         assert argv[0] == "docker" or "Traceback" not in done.stderr
         outputs.append(" ".join(output.split()))
     return outputs

@@ -27,7 +27,8 @@ def test_node_that_missed_the_new_rules_refuses_the_account(arena, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(delivery, "deliver", deliver_to_the_others)
         with pytest.raises(CitadelleError, match="disque plein"):
-            executor.run(OperationContext(jobs.cluster))
+            # A restriction needs the consent that `up --yes` gives.
+            executor.run(OperationContext(jobs.cluster), approve=lambda _plan: None)
     engine.containers.stop(roles.container(failed), grace=60)
     try:
         said = jobs.run("up", "--without", failed, "--yes")

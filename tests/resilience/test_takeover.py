@@ -264,6 +264,9 @@ def test_lost_site_returns_after_an_interrupted_promotion(
 ) -> None:
     """Its nodes stay in quarantine, and the failback keeps the commit that only they have."""
     primary = Patroni(arena).require_leader()
+    # An earlier failback may have left a copy on a node that was the primary then.
+    for node in set(abandoned.copies(arena)) - {primary}:
+        abandoned.forget(arena, node)
     with connect.connection(arena, "rw") as rw:
         rw.execute("CREATE TABLE last_commits AS SELECT 1 AS n")
         connect.round_trip(arena)

@@ -195,6 +195,8 @@ def gap_warnings(repository: Repository, s: Settings) -> Iterator[str]:
     """Yield, in French, the periods that WAL gaps make unrestorable, including an ongoing one."""
     spans = repository.spans()
     for before, after in pairwise(spans):
+        if before.ends_at_upgrade:
+            continue
         hole = f"{format_time(before.end, s)} et le {format_time(after.start, s)}"
         yield f"trou dans les archives : rien ne se restaure entre le {hole}"
     if spans and any(gap["next"] > repository.usable[-1].first for gap in repository.gaps):

@@ -65,6 +65,8 @@ class Span:
     end: datetime
     # Its last segment arrived then. During a bulk load, a commit between the two may be unknown.
     arrived: datetime
+    # It ends at a change of major version, which no replay crosses; no WAL is missing there.
+    ends_at_upgrade: bool
 
 
 @dataclass(frozen=True)
@@ -149,9 +151,9 @@ class Repository:
         for span in sorted(map(self._span, self._chains()), key=lambda one: one.start):
             if found and span.start <= found[-1].end:
                 last = found[-1]
-                found[-1] = Span(
-                    last.start, max(last.end, span.end), max(last.arrived, span.arrived)
-                )
+                longer = span if span.end >= last.end else last
+                arrived = max(last.arrived, span.arrived)
+                found[-1] = Span(last.start, longer.end, arrived, longer.ends_at_upgrade)
             else:
                 found.append(span)
         return found
@@ -176,7 +178,8 @@ class Repository:
         gap = self._gap_after(last)
         arrived = _moment(gap["since"]) if gap else self.archived or last.stop
         end = last.reaches or max(arrived, last.stop)
-        return Span(start, max(start, end), arrived)
+        ends_at_upgrade = gap is not None and gap["segment"] is None
+        return Span(start, max(start, end), arrived, ends_at_upgrade)
 
 
 def _moment(seconds: float) -> datetime:

@@ -88,6 +88,12 @@ def version_restored_aside(cluster: Cluster, moment: str) -> str:
         side_copy.drop(cluster)
 
 
+def assert_backups_pass(cluster):
+    """A change of major version ends a restorable period, but no WAL is missing."""
+    done = invoke(cluster.home, "backup.verify")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_unsafe_version_is_refused(arena: Cluster) -> None:
     """Debian's PostgreSQL 18 lacks fixes that its 17 has. The next tests disable this check."""
     with pytest.raises(CitadelleError, match="corrections"):
@@ -132,6 +138,7 @@ def test_version_changes_under_load(
     assert (writers.result.verdict.lost, writers.result.verdict.phantom) == (0, 0)
     assert read(arena) == (*filled[:-1], 18)
     assert status.observe(after).problems() == []
+    assert_backups_pass(after)
     assert restore_drill.run(after, Steps()).problems == []
     assert version_restored_aside(after, before) == "17"
 
@@ -164,4 +171,5 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
     after = Cluster.load(arena.home)
     assert read(arena) == filled
     assert status.observe(after).problems() == []
+    assert_backups_pass(after)
     assert restore_drill.run(after, Steps()).problems == []

@@ -48,9 +48,11 @@ def backup(stop: float, first: int) -> dict[str, Any]:
     } | numbers
 
 
-def repository(*rows: dict[str, Any], gaps: int = 0, failed: float = 0) -> Repository:
+def repository(
+    *rows: dict[str, Any], gaps: int = 0, failed: float = 0, segment: str | None = "0D"
+) -> Repository:
     """Return a repository with an hour of archives, and optionally a gap after ten minutes."""
-    hole = {"last": 12, "next": 15, "missing": 2, "since": at(10).timestamp()}
+    hole = {"last": 12, "next": 15, "segment": segment, "since": at(10).timestamp()}
     found = repository_states.state(
         backups=list(rows), gaps=[hole] * gaps, archived=at(60).timestamp()
     )
@@ -124,6 +126,18 @@ def test_wal_gap_ends_the_restorable_period() -> None:
     found = repository(backup(1, 10), backup(20, 16), gaps=1)
 
     assert spans(found) == [(at(1), at(10)), (at(20), at(60))]
+    [warning] = backups.gap_warnings(found, TOPOLOGY.settings)
+    assert "entre le 17/12/2026 02:10:00 et le 17/12/2026 02:20:00" in warning
+
+
+def test_change_of_major_version_is_a_problem_only_until_its_first_backup():
+    waiting = repository(backup(1, 10), gaps=1, segment=None)
+    saved = repository(backup(1, 10), backup(20, 16), gaps=1, segment=None)
+
+    [warning] = backups.gap_warnings(waiting, TOPOLOGY.settings)
+    assert "avant la prochaine sauvegarde" in warning
+    assert list(backups.gap_warnings(saved, TOPOLOGY.settings)) == []
+    assert spans(saved) == [(at(1), at(10)), (at(20), at(60))]
 
 
 @pytest.mark.parametrize(

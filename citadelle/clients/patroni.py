@@ -12,6 +12,7 @@ import httpx
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.waiting import wait_until
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 
@@ -231,11 +232,25 @@ class Patroni:
         )
 
     def configuration(self, node: str) -> dict[str, Any]:
-        """Return the shared configuration. Raise CitadelleError if the node does not answer."""
-        try:
-            found: dict[str, Any] = self.request(node, "GET", "/config").json()
-        except (httpx.HTTPError, ValueError) as error:
-            raise _no_answer(node, error) from None
+        """Return the shared configuration. Raise CitadelleError if the node does not answer.
+
+        In an etcd that was empty, the first leader writes it only at its next HA loop, and answers
+        502 until then.
+        """
+        found: dict[str, Any] = {}
+
+        def missing() -> str | None:
+            try:
+                response = self.request(node, "GET", "/config")
+            except httpx.HTTPError as error:
+                raise _no_answer(node, error) from None
+            if response.status_code != httpx.codes.OK:
+                return f"{node} répond {response.status_code}"
+            found.update(response.json())
+            return None
+
+        advice = "Relancez « invoke up »."
+        wait_until(missing, "Configuration de Patroni", self.topology.settings.patroni_ttl, advice)
         return found
 
     def wake(self, node: str) -> None:

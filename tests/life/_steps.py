@@ -564,7 +564,9 @@ def _lose_everything(site):
     site.run("destroy", "--yes")
     _import_vault(site)
     code, refusal = site.call("certs", "up")
-    assert (code, "a déjà existé" in refusal) == (2, True), refusal
+    # With a vault that was written during a takeover, `up` first asks whether that is over.
+    reason = "cette opération est finie" if site.home.takeover.exists() else "a déjà existé"
+    assert (code, reason in refusal) == (2, True), refusal
     return re.findall(r"Export écrit et relu : (.+)", said)[-1]
 
 

@@ -113,7 +113,8 @@ def before(old, tmp_path_factory):
     sql(home, WRITE)
     found.archive = first_archive(old)
     found.labels = [backup["label"] for backup in listed(old)["backups"]]
-    found.rows, found.moment = sql(home, READ), now(home)
+    found.rows = sql(home, READ)
+    found.moment = now(home)
     found.mask = folder / "dpi.masque.yml"
     found.mask.write_text(MASK)
     found.dump = masked_dump(old, found.mask, folder / "dpi.dump.age")

@@ -45,6 +45,7 @@ ARCHIVED = f"""{DECLARED}\
     archives: {{monthly: 2, yearly: 1}}
 archive_recipients: [{IDENTITY.to_public()}]
 """
+# The folder is empty until the repository has received the rule, which the test waits for.
 READ_RULES = f"cat {PLACE}/backup/archives/regles/* || true"
 COUNT_PEOPLE = "SELECT count(*) FROM public.personnes"
 PERSONS = 200

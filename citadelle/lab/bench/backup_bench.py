@@ -44,9 +44,10 @@ CREATE = "CREATE TABLE citadelle_bench (n int, texte text) WITH (autovacuum_enab
 T = TypeVar("T")
 # The reference is the fastest possible copy: from a replica's own socket to /dev/null.
 REFERENCE = "pg_basebackup"
+# With --wal-method=none, it would also wait until its last segment of WAL is complete and archived.
 BASE = (
     "pg_basebackup --host=/run/postgresql --port=$1 --username=$2 --format=tar --pgdata=- "
-    "--wal-method=none --checkpoint=fast > /dev/null"
+    "--wal-method=fetch --checkpoint=fast > /dev/null"
 )
 BASE_SECONDS = 3600
 # The size of a row: its header, 32 letters and a number.

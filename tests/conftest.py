@@ -50,7 +50,12 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Keep the tests marked ``disposable``, and their fixtures, off the operator's cluster."""
+    """Keep the tests marked ``disposable``, and their fixtures, off the operator's cluster.
+
+    Those marked ``own_cluster`` run before their stage's cluster starts, because two clusters on
+    two cores are slow enough to fail over.
+    """
+    items.sort(key=lambda item: not item.get_closest_marker("own_cluster"))
     if os.environ.get(DISPOSABLE_VARIABLE) != "1":
         marked = [item for item in items if item.get_closest_marker("disposable")]
         items[:] = [item for item in items if not item.get_closest_marker("disposable")]

@@ -16,6 +16,8 @@ from tests.arena import SHORT_DRILLS, raised
 from tests.operator import invoke
 from tests.probes import cancel
 
+pytestmark = pytest.mark.own_cluster
+
 POOLED = ("pooled", "pooled_ro")
 VARIABLES = {"PG_MAJOR": NEWEST, **SHORT_DRILLS}
 

@@ -27,7 +27,7 @@ THREE = {
 # The remote node is left without a replica, so in strict mode its commits would wait for one.
 VARIABLES = {"REMOTE_REPLICATION": "synchrone", "SYNCHRONOUS_STRICT": "non"}
 
-pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.own_cluster]
 
 
 @dataclass(frozen=True)

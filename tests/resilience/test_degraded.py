@@ -23,6 +23,7 @@ from tests.site._loops import disk
 pytestmark = [
     pytest.mark.disruptive,
     pytest.mark.slow,
+    pytest.mark.own_cluster,
     pytest.mark.skipif(os.geteuid() != 0, reason="mount demande root"),
 ]
 MEGABYTES = {"data": 300, "wal": 8000, "logs": 100, "larger": 2000}

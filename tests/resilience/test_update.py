@@ -30,7 +30,12 @@ USER {user}
 
 # This is a variant because it rebuilds every image. tests/offline already runs `update`, and
 # tests/compat replaces images under load.
-pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.variant]
+pytestmark = [
+    pytest.mark.disruptive,
+    pytest.mark.slow,
+    pytest.mark.variant,
+    pytest.mark.own_cluster,
+]
 
 
 def hold_back(image: str, package: str) -> None:

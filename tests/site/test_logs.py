@@ -28,7 +28,7 @@ from citadelle.model.topology import kept_logs, split_subnet
 from tests.operator import change_env, invoke
 from tests.probes import postgres, tls
 
-pytestmark = [pytest.mark.slow, pytest.mark.lengthy]
+pytestmark = [pytest.mark.slow, pytest.mark.lengthy, pytest.mark.own_cluster]
 
 BURST = 70
 SECONDS = 90

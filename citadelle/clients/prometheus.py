@@ -10,12 +10,15 @@ from typing import Any
 import httpx
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.waiting import wait_until
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Endpoint
 
 # This is the resolution of the query for fired alerts.
 STEP_SECONDS = 1
+# At startup, Prometheus replays its write-ahead log before it accepts queries.
+START_SECONDS, POLL_SECONDS = 120, 0.1
 # The heartbeat, which always fires, has no severity.
 FIRING = 'ALERTS{alertstate="firing", gravite!="aucune"}'
 
@@ -53,6 +56,16 @@ class Prometheus:
                 failures.append(f"{self.node} ne répond pas ({error})")
                 self._nodes = [*self._nodes[1:], self.node]
         raise CitadelleError(f"{', '.join(failures)} : voir « invoke status ».")
+
+    def wait_ready(self) -> None:
+        """Wait until a Prometheus that has just started accepts queries."""
+        wait_until(
+            lambda: "démarre" if self.ask("/api/v1/status/runtimeinfo").is_error else None,
+            self.node,
+            START_SECONDS,
+            f"« invoke logs --node {self.node} » dit pourquoi.",
+            poll=POLL_SECONDS,
+        )
 
     def fired(self, since: datetime) -> dict[str, float]:
         """Return the alerts that began to fire after ``since``, each with its delay in seconds.

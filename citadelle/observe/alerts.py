@@ -27,6 +27,8 @@ CHANNELS = {"email": "courriel", "webhook": "webhook"}
 # Alertmanager groups alerts for 5 s and is scraped every 5 s. The second of two waits 15 s more,
 # and an unresponsive server takes longer.
 SENT_SECONDS = 75.0
+# A Prometheus that has just started takes a few seconds more to find its targets.
+SCRAPE_SECONDS = 45.0
 # `machines.resume` expires the silences that have this author.
 MAINTENANCE = "machines.drain"
 # config/watch/envoi.yml.j2 gives this name to the webhook's receiver; a mailbox's is its address.
@@ -71,6 +73,8 @@ def send_test(cluster: Cluster) -> list[Delivery]:
 
 def _send_from(cluster: Cluster, node: str, receivers: list[Receiver]) -> list[Delivery]:
     prometheus = Prometheus(cluster, node=node)
+    advice = f"« invoke logs --node {node}-alerts » dit pourquoi."
+    _wait_next_scrape(prometheus, advice)
     before = _attempts(prometheus)
     # The name must be new: a repeated alert would only be sent as a reminder, hours later.
     name = f"Essai de {datetime.now(ZoneInfo(cluster.settings.time_zone)):%H:%M:%S}"
@@ -85,9 +89,7 @@ def _send_from(cluster: Cluster, node: str, receivers: list[Receiver]) -> list[D
         untried = [one for one in receivers if tried[one] <= before.tried[one]]
         return ", ".join(dict.fromkeys(CHANNELS[channel] for channel, _ in untried)) or None
 
-    wait_until(
-        waiting, "Envoi", SENT_SECONDS, f"« invoke logs --node {node}-alerts » dit pourquoi."
-    )
+    wait_until(waiting, "Envoi", SENT_SECONDS, advice)
     after = _attempts(prometheus)
     return [
         Delivery(
@@ -164,6 +166,19 @@ class Attempts(NamedTuple):
 
     tried: Counter[Receiver]
     failed: Counter[Receiver]
+
+
+def _wait_next_scrape(prometheus: Prometheus, advice: str) -> None:
+    """Wait for new counts: after `up`, the last ones may be those of a replaced Alertmanager."""
+    prometheus.wait_ready()
+    (now,) = prometheus.query("vector(time())")
+    scraped = f'timestamp(alertmanager_build_info{{instance="{prometheus.node}"}}) > {now["value"]}'
+    wait_until(
+        lambda: None if prometheus.query(scraped) else "ne répond pas",
+        f"{prometheus.node}-alerts",
+        SCRAPE_SECONDS,
+        advice,
+    )
 
 
 def _attempts(prometheus: Prometheus) -> Attempts:

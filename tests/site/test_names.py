@@ -10,6 +10,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
+from citadelle.observe import alerts
 from tests.operator import change_env, invoke
 from tests.site import _dns
 
@@ -92,6 +93,15 @@ def test_servers_are_reached_by_name(named, servers):
 
     assert {name: one.seen for name, one in found.items() if not one.ok} == {}
     assert f"{NAME}:{PORTS['SYSLOG_PORT']} → {servers.old}" in found["TL-09"].seen
+
+
+def test_alert_is_sent_just_after_the_monitoring_has_restarted(named):
+    """Prometheus is still starting, and holds the counts of the previous test's Alertmanager."""
+    engine.cli.docker("restart", *map(named.topology.container, ("watch1-alerts", "watch1")))
+
+    (delivery,) = alerts.send_test(named)
+
+    assert delivery.accepted
 
 
 def test_postgresql_gains_no_way_out(named):

@@ -184,20 +184,17 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
     prometheus = Prometheus(cluster, node=container.node)
     written = max(map(int, engine.execute(name, "stat", "--format=%Z", *rules).split()))
 
-    def state() -> dict[str, str] | None:
-        answer = prometheus.ask("/api/v1/status/runtimeinfo")
-        return None if answer.is_error else answer.json()["data"]
-
     def missing() -> str | None:
-        output = state()
-        if output:
+        answer = prometheus.ask("/api/v1/status/runtimeinfo")
+        if not answer.is_error:
+            output = answer.json()["data"]
             loaded_at = datetime.fromisoformat(output["lastConfigTime"]).timestamp()
             if loaded_at >= written and output["reloadConfigSuccess"]:
                 return None
         return "anciennes règles"
 
     # A Prometheus that is still starting would be killed by the signal.
-    wait_until(lambda: None if state() else "démarre", container.name, SECONDS, poll=POLL_SECONDS)
+    prometheus.wait_ready()
     send_sighup(cluster, container)
     wait_until(missing, f"Règles de {container.name}", SECONDS, poll=POLL_SECONDS)
 

@@ -64,15 +64,21 @@ def test_only_the_greedy_sessions_fail_when_memory_runs_out(copy: Cluster, sql: 
 
 
 def test_session_that_fills_the_lock_table_is_ended(copy: Cluster) -> None:
-    """Session locks outlive the error, so without the governor nobody could log in."""
-    with connect.connection(copy, "rw") as thief:
+    """Session locks outlive the error, so without the governor nobody could log in.
+
+    The session may end while its first statement aborts, and the client then sees no SQLSTATE.
+    Another session shows that PostgreSQL has not restarted.
+    """
+    with connect.connection(copy, "rw") as other, connect.connection(copy, "rw") as thief:
         with pytest.raises(psycopg.Error, match="out of shared memory"):
             thief.execute(TAKE_LOCKS, [10_000_000])
         start = time.monotonic()
-        with pytest.raises(psycopg.Error) as ended:
+        with pytest.raises(psycopg.OperationalError):
             thief.execute("SELECT pg_sleep(60)")
 
-    assert (ended.value.sqlstate, time.monotonic() - start < FREED_SECONDS) == (ENDED, True)
+        assert thief.broken
+        assert time.monotonic() - start < FREED_SECONDS
+        assert other.execute("SELECT 1").fetchone() == (1,)
     connect.connection(copy, "rw").close()
 
 

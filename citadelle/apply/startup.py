@@ -247,7 +247,7 @@ def reconcile(cluster: Cluster, report: Callable[[str], None]) -> declared.Refus
     readiness.wait_commits(cluster, report)
     try:
         with withdrawn_access.changing_accounts(cluster, leader):
-            accounts.ensure(cluster.topology, leader)
+            accounts.ensure(cluster.topology, leader, starting=True)
     except declared.RefusedError as error:
         refused = error
     dynamic_config.ensure_dynamic_configuration(cluster)

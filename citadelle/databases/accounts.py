@@ -69,13 +69,19 @@ class Pending:
     new_passwords: tuple[str, ...] = ()
 
 
-def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
+def ensure(
+    topology: Topology,
+    leader: str,
+    report: Callable[[str], None] = lambda _: None,
+    *,
+    starting: bool = False,
+) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
     changed |= ensure_schema(topology, leader)
     changed |= bool(drift.undo(topology, leader, [Repair.UP]))
     changed |= exposed_secrets.remove(topology, leader)
-    return declared.ensure(topology, leader, report) or changed
+    return declared.ensure(topology, leader, report, starting=starting) or changed
 
 
 def pending(topology: Topology, leader: str) -> Pending:

@@ -159,8 +159,11 @@ def ensure(
     report: Callable[[str], None] = lambda _: None,
     *,
     despite_conflicts: bool = False,
+    starting: bool = False,
 ) -> bool:
     """Apply the differences, except those that await a restart; return whether there were any.
+
+    While the cluster is ``starting``, new slots await the synchronous standby that is to copy them.
 
     Raises:
         RefusedError: for the databases that PostgreSQL rejected, after the others are done.
@@ -195,7 +198,8 @@ def ensure(
     settings = (_role_settings_sql(s, one, found.roles) for one in differences.values())
     sql = "".join((*settings, *_roles_sql(differences.values(), record=not problems)))
     problems += _apply_roles(run, sql)
-    for one in s.catalog.databases if found.logical and not problems else ():
+    with_slots = found.logical and (found.synchronous or not starting) and not problems
+    for one in s.catalog.databases if with_slots else ():
         for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
             report(f"slot {slot.name}")
             _apply_slot(

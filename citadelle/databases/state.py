@@ -57,8 +57,8 @@ SELECT json_build_object(
   'slots', (SELECT coalesce(json_object_agg(slot_name, json_build_object('database', database,
       'plugin', plugin, 'failover', failover, 'lost', invalidation_reason IS NOT NULL)), '{{}}')
     FROM pg_replication_slots WHERE slot_type = 'logical'),
-  'logical', current_setting('wal_level') = 'logical'
-    AND EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync'));
+  'logical', current_setting('wal_level') = 'logical',
+  'synchronous', EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync'));
 SELECT $$SELECT jsonb_agg(jsonb_build_array(kind, name, spec)) FROM citadelle.declared$$
 WHERE to_regclass('citadelle.declared') IS NOT NULL \gexec
 """  # noqa: S608  # a constant
@@ -71,8 +71,10 @@ class State:
     databases: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     roles: Mapping[str, bool] = field(default_factory=dict)
     slots: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    # True if a logical slot can be created and a synchronous standby would copy it.
+    # True if wal_level allows a logical slot.
     logical: bool = False
+    # True if a synchronous standby is there to copy a new slot.
+    synchronous: bool = False
     applied: Mapping[Key, Spec] = field(default_factory=dict)
     # Whether a role inherits from a group; with an empty group, from those that it will be given.
     inheritance: Mapping[tuple[str, str], bool] = field(default_factory=dict)

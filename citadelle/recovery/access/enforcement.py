@@ -69,7 +69,8 @@ def run(
     sql(f"BEGIN;\n{''.join(first)}COMMIT;")
     # The roles are applied all the same, and the start of the cluster reports the rest.
     with ignoring(declared.RefusedError):
-        declared.ensure(_without_refused_settings(cluster, server), server, despite_conflicts=True)
+        accepted = _without_refused_settings(cluster, server)
+        declared.ensure(accepted, server, despite_conflicts=True, starting=True)
     _create_extra_accounts(topology, server, change)
     _set_accounts(topology, server, change, specs)
     if today and uninterrupted:

@@ -44,6 +44,8 @@ REFUSED = {
     r"|wal_(sender_timeout|receiver_timeout|receiver_status_interval)|tcp_keepalives_\w+": (
         "la réplication et les délais de bascule en dépendent"
     ),
+    # A promotion waits for the WAL summarizer, and fails if that needs a segment which is gone.
+    "summarize_wal": "il peut empêcher la promotion d'un réplica, et pgBackRest s'en passe",
     r"(superuser_)?reserved_connections|track_activities|update_process_title"
     r"|(pre|post)_auth_delay": "le cluster doit toujours pouvoir entrer et surveiller les sessions",
     r"logging_collector|event_source|log_(destination|directory|filename|file_mode|rotation_\w+"

@@ -82,6 +82,7 @@ def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
         ("include '/tmp/x'", "attendu « nom=valeur »"),
         ("max_connections=500", "se règle par PG_MAX_CONNECTIONS"),
         ("max_slot_wal_keep_size=-1", "remplirait le disque"),
+        ("summarize_wal=on", "peut empêcher la promotion"),
         ("wal_level=Minimal", "ni réplica ni sauvegarde"),
         ("wal_level=logique", "attendu replica ou logical"),
         ("datestyle=German", "en ISO"),

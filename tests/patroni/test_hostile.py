@@ -10,8 +10,12 @@ from typing import Any
 
 import pytest
 
+from citadelle.audit.controls import patroni
+from citadelle.clients.oneoff.confined import UNLISTED, Confined, Volume
+from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import LocatedName
 from tests.patroni import _hostile
 from tests.probes import etcd
 from tests.target import PG
@@ -136,6 +140,18 @@ def test_hostile_member_fields_are_ignored(topology: Topology, hostile: dict[str
     assert _hostile.read(topology, NODE, {key: said | hostile}) == _hostile.read(
         topology, NODE, {key: said}
     )
+
+
+def test_audit_checks_the_filter_without_etcd(topology: Topology) -> None:
+    """Patroni retries a slow login for ever, and the script would stay in the pod."""
+    files = delivery.volume(topology, f"conf-{NODE}")
+    isolated = Confined(
+        LocatedName(images.name(topology, "pg"), files.machine),
+        mounts=[Volume(files, "/etc/citadelle", read_only=True, nocopy=True)],
+        labels=UNLISTED,
+    )
+
+    assert isolated.run("timeout", "50", patroni.PYTHON, "-c", patroni.HOSTILE).strip() == "rien"
 
 
 def test_filter_keeps_every_field_that_patroni_writes(cluster: Cluster) -> None:

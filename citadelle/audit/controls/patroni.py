@@ -42,11 +42,14 @@ except ssl.SSLError as error:
     print(error.reason)
 """
 # This script, run in the pod, gives hostile keys to Patroni's etcd client and prints what it kept.
-# It writes nothing to etcd. The word "audit" stands for an injected command or address.
+# It does not connect to etcd, because Patroni retries a slow login for ever. The word "audit"
+# stands for an injected command or address.
 HOSTILE = """
 import json, logging
+from unittest.mock import Mock
 from patroni.config import Config
-from patroni.dcs import get_dcs
+from patroni.dcs import etcd3, get_dcs
+etcd3.Etcd3.get_etcd_client = Mock()
 logging.disable(logging.CRITICAL)
 config = Config('/etc/citadelle/patroni.yml').copy()
 said = {

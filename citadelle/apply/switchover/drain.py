@@ -261,6 +261,8 @@ class Drain:
         Raises:
             CitadelleError: naming those that are left at the drain timeout.
         """
+        # A listing can outlast STALE_SECONDS, so only long transactions make it prepare again.
+        is_prepared = False
         while True:
             seen = self._watching(self.find)
             found = [one for one in seen if one.seconds >= LONG_SECONDS or one.pool in self.early]
@@ -271,9 +273,12 @@ class Drain:
                 self._terminate(found)
                 return
             if found:
+                is_prepared = False
                 self._go_on_waiting(found)
-            elif time.monotonic() >= self.calm_at and not self._prepare():
-                return
+            elif time.monotonic() >= self.calm_at:
+                if is_prepared or not self._prepare():
+                    return
+                is_prepared = True
             self._watching(lambda: time.sleep(POLL_SECONDS))
 
     def again(self) -> None:

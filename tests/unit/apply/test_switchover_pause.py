@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply.switchover import pause
+from citadelle.apply.switchover import drain, pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import paused
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
+from citadelle.clients import pgbouncer
 from tests.laboratory import PGBOUNCER
 from tests.unit import fake_poolers
 from tests.unit.factory import CLUSTER
@@ -23,6 +24,7 @@ from tests.unit.fake_poolers import DATABASES, Console, Scene
 
 HOME = Home(Path("nowhere"))
 IMPATIENT = DrainOptions(DrainTimeout(0))
+LONG = drain.Transaction("pg1", 1, "0", "app", "app_owner", drain.LONG_SECONDS, "")
 EVERYTHING = len(PGBOUNCER) * len(DATABASES)
 
 
@@ -255,3 +257,22 @@ def test_time_left_ends_before_the_timers_fire(scene: Scene) -> None:
         left = held.left()
 
     assert 0 < left < 10
+
+
+@pytest.mark.parametrize(("listings", "checkpoints"), [([], 1), ([[], [LONG]], 2)])
+def test_slow_listing_alone_does_not_repeat_the_checkpoint(
+    scene, monkeypatch, listings, checkpoints
+):
+    """Each listing outlasts the checkpoint's validity, as with a replica that does not answer."""
+    answers = iter(listings)
+
+    def checkpoint():
+        scene.events.append("checkpoint")
+        assert scene.events.count("checkpoint") <= checkpoints
+
+    monkeypatch.setattr(drain, "STALE_SECONDS", 0)
+    monkeypatch.setattr(drain, "CALM_SECONDS", 0)
+    monkeypatch.setattr(pgbouncer, "transactions", lambda _: {})
+    monkeypatch.setattr(drain, "transaction_finder", lambda *_, **_k: lambda: next(answers, []))
+    with paused(CLUSTER, Steps(), wait=DrainOptions(prepare=checkpoint)):
+        assert scene.events.count("checkpoint") == checkpoints

@@ -17,6 +17,8 @@ from citadelle.model.topology import Endpoint
 
 # This is the resolution of the query for fired alerts.
 STEP_SECONDS = 1
+# Prometheus has the lowest CPU weight and checks passwords with bcrypt, so a busy server slows it.
+ANSWER_SECONDS = 15
 # At startup, Prometheus replays its write-ahead log before it accepts queries.
 START_SECONDS, POLL_SECONDS = 120, 0.1
 # The heartbeat, which always fires, has no severity.
@@ -50,7 +52,14 @@ class Prometheus:
             host, port = self.point.host, self.point.port
             try:
                 return https.request(
-                    self.tls, method, host, port, path, server_name=self.node, auth=self.auth
+                    self.tls,
+                    method,
+                    host,
+                    port,
+                    path,
+                    server_name=self.node,
+                    auth=self.auth,
+                    seconds=ANSWER_SECONDS,
                 )
             except httpx.HTTPError as error:
                 failures.append(f"{self.node} ne répond pas ({error})")

@@ -1,7 +1,8 @@
-"""Test that the monitoring sees the new primary after a failover."""
+"""Test that the monitoring sees the new primary after a failover, and is read when it is slow."""
 
 from __future__ import annotations
 
+import threading
 import time
 
 import pytest
@@ -21,6 +22,7 @@ pytestmark = pytest.mark.disruptive
 # docs/supervision.md promises this delay, counted from the promotion.
 SEEN_SECONDS = 5
 NEW_SECONDS = 60
+STARVED_SECONDS = 6
 
 
 def test_new_primary_is_seen(arena: Cluster) -> None:
@@ -48,6 +50,20 @@ def test_new_primary_is_seen(arena: Cluster) -> None:
     since = f"[{time.monotonic() - killed:.0f}s]"
     urgent = f'count_over_time(ALERTS{{alertstate="firing", gravite="critique"}}{since})'
     assert prometheus.query(urgent) == []
+
+
+def test_slow_prometheus_is_waited_for(arena: Cluster) -> None:
+    """On a busy server it gets no CPU for seconds, and commands must still read its measures."""
+    prometheus = Prometheus(arena)
+    container = arena.topology.container(prometheus.node)
+    engine.containers.pause(container)
+    resume = threading.Timer(STARVED_SECONDS, engine.containers.unpause, [container])
+    resume.start()
+    try:
+        assert Prometheus(arena, node=prometheus.node).query("up")
+    finally:
+        resume.join()
+    readiness.wait_settled(arena)
 
 
 def _not_shown(prometheus: Prometheus, wanted: list[str]) -> str | None:

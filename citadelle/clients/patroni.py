@@ -206,9 +206,10 @@ class Patroni:
 
     def require_leader(self) -> str:
         """Return the primary, or raise CitadelleError if there is none."""
-        if (leader := self.leader()) is None:
+        # A busy primary can miss one request, so the nodes are asked twice.
+        if (leader := self.leader() or self.leader()) is None:
             raise CitadelleError(
-                "Aucun primaire : « invoke status » dit pourquoi. Relancez quand il y en a un."
+                "Aucun primaire ne répond : « invoke status » dit pourquoi. Relancez ensuite."
             )
         return leader
 

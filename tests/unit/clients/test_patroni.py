@@ -25,3 +25,13 @@ def test_configuration_is_changed_once_the_first_leader_has_written_it(monkeypat
 
     assert Patroni(factory.CLUSTER).ensure_configuration({"synchronous_mode_strict": False})
     assert [call.args[1] for call in request.call_args_list] == ["GET", "GET", "PATCH"]
+
+
+def test_primary_that_misses_one_request_is_still_found(monkeypatch):
+    replica = httpx.Response(503, json={"state": "running", "role": "replica"})
+    primary = httpx.Response(200, json={"state": "running", "role": "primary"})
+    answers = [httpx.ReadTimeout("timed out"), replica, replica, primary]
+    monkeypatch.setattr(https, "context", Mock())
+    monkeypatch.setattr(Patroni, "request", Mock(side_effect=answers))
+
+    assert Patroni(factory.CLUSTER).require_leader() == "pg1"

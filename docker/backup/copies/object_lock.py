@@ -12,7 +12,8 @@ import hashlib
 import json
 import subprocess
 import time
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
@@ -28,7 +29,7 @@ from backup.repository.retention import DAY_SECONDS
 COMPLIANCE = "COMPLIANCE"
 # A lock is renewed when less than this share of the bucket's retention is left.
 RENEWAL_SHARE = 0.25
-# One curl reads this many locks, over one connection.
+# One curl reads or extends this many locks, over one connection.
 BATCH = 500
 # The server copies a large object in parts of this size, each within rclone's timeout.
 COPIED_PART = "1G"
@@ -102,35 +103,55 @@ def read(paths: Sequence[str]) -> dict[str, Lock]:
     return found
 
 
-def _extend(path: str, lock: Lock, default: Lock) -> bool:
-    """Extend a lock in place; return False if the account or the server does not allow it."""
-    mode = COMPLIANCE if lock.mode == COMPLIANCE else default.mode
-    body = RETENTION.format(mode, datetime.fromtimestamp(default.until, UTC))
-    md5 = base64.b64encode(hashlib.md5(body.encode(), usedforsecurity=False).digest()).decode()
-    options = ["--request", "PUT", "--data-raw", body, "--write-out", "%{http_code}"]
-    options += ["--header", f"Content-MD5: {md5}", "--header", "Content-Type: application/xml"]
-    code = int(_request([path], *options, query="?retention=")[0])
-    if code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED:
-        raise OSError(f"le bucket rend le code {code} pour {path}")
-    return code == HTTPStatus.OK
+def _extend(locks: dict[str, Lock], default: Lock) -> dict[str, int]:
+    """Ask the server to extend these locks in place, and return its code for each object."""
+    by_mode = defaultdict(list)
+    for path, lock in locks.items():
+        by_mode[COMPLIANCE if lock.mode == COMPLIANCE else default.mode].append(path)
+    codes: dict[str, int] = {}
+    for mode, paths in by_mode.items():
+        body = RETENTION.format(mode, datetime.fromtimestamp(default.until, UTC))
+        md5 = base64.b64encode(hashlib.md5(body.encode(), usedforsecurity=False).digest()).decode()
+        options = ["--request", "PUT", "--data-raw", body, "--write-out", "%{http_code}\n"]
+        options += ["--header", f"Content-MD5: {md5}", "--header", "Content-Type: application/xml"]
+        answers = _request(paths, *options, query="?retention=")
+        codes |= zip(paths, map(int, answers), strict=True)
+    return codes
 
 
-def _copy_onto_itself(path: str) -> None:
-    """Have the server make a new version of an object, which gets the bucket's default lock.
+def _copy_onto_themselves(paths: Sequence[str]) -> Iterator[str]:
+    """Have the server make a new version of each object, and yield the failures.
 
-    rclone does so to set a file's time. The time stays the same, since a restore reads it.
+    A new version gets the bucket's default lock. rclone makes one to set a file's time, which stays
+    the same here, since a restore reads it.
     """
-    modified = datetime.fromisoformat(json.loads(rclone.run("lsjson", "--stat", path))["ModTime"])
-    timestamp = f"--timestamp={modified.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}"
-    rclone.run("touch", "--no-create", timestamp, f"--s3-copy-cutoff={COPIED_PART}", path)
+    if not paths:
+        return
+    with rclone.selection([path.removeprefix(rclone.REMOTE) for path in paths]) as option:
+        selected = ("--recursive", "--files-only", "--no-traverse", option)
+        files = json.loads(rclone.run("lsjson", *selected, rclone.REMOTE))
+    for file in files:
+        modified = datetime.fromisoformat(file["ModTime"]).astimezone(UTC)
+        options = (f"--timestamp={modified:%Y-%m-%dT%H:%M:%S.%f}", "--no-create")
+        path = rclone.REMOTE + file["Path"]
+        try:
+            rclone.run("touch", *options, f"--s3-copy-cutoff={COPIED_PART}", path)
+        except OSError as error:  # the other objects still need their locks
+            yield str(error)
 
 
-def _renew(path: str, lock: Lock, default: Lock) -> None:
-    if not _extend(path, lock, default):
-        _copy_onto_itself(path)
-    renewed = read([path]).get(path)
-    if renewed and needs_renewal(renewed, default):
-        raise OSError(f"le bucket ne prolonge pas le verrou de {path} (droit PutObjectRetention)")
+def _renew(locks: dict[str, Lock], default: Lock) -> Iterator[str]:
+    """Renew these locks, read them back, and yield the failures."""
+    refused = []
+    for path, code in _extend(locks, default).items():
+        if code >= HTTPStatus.INTERNAL_SERVER_ERROR and code != HTTPStatus.NOT_IMPLEMENTED:
+            yield f"le bucket rend le code {code} pour {path}"
+        elif code != HTTPStatus.OK:  # the account or the server does not allow it
+            refused.append(path)
+    yield from _copy_onto_themselves(refused)
+    for path, renewed in read(list(locks)).items():
+        if needs_renewal(renewed, default):
+            yield f"le bucket ne prolonge pas le verrou de {path} (droit PutObjectRetention)"
 
 
 def _default_lock(folder: str) -> Lock:
@@ -170,15 +191,12 @@ class LockKeeper:
             if one in objects and not needs_renewal(lock, default)
         }
         unread = sorted(objects - self._known.keys())
-        failures = []
+        failures: list[str] = []
         for start in range(0, len(unread), BATCH):
             batch = {path: (path, at) for path, at in unread[start : start + BATCH]}
-            for path, lock in read(list(batch)).items():
-                self._known[batch[path]] = lock
-                try:
-                    if needs_renewal(lock, default):
-                        _renew(path, lock, default)
-                except OSError as error:  # the other objects still need their locks
-                    failures.append(str(error))
+            locks = read(list(batch))
+            self._known |= {batch[path]: lock for path, lock in locks.items()}
+            if due := {path: lock for path, lock in locks.items() if needs_renewal(lock, default)}:
+                failures += _renew(due, default)
         if failures:
             raise OSError(failures[0])

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from citadelle import pki
 from citadelle.apply.components import teardown
 from citadelle.backup import backups
-from citadelle.base.waiting import wait_until
+from citadelle.base.waiting import wait_progressing
 from citadelle.clients import connect, engine, pgbackrest
 from citadelle.clients.oneoff import prune_guard
 from citadelle.clients.oneoff.confined import owned
@@ -57,8 +57,11 @@ def refused(cluster, *task, code=2, stdin=""):
     return " ".join((done.stdout + done.stderr).split())
 
 
-def copied(cluster, kind):
-    """Trigger a pass of each worker of the offsite copy, and return its new state."""
+def copied(cluster, kind, progress=set):
+    """Trigger a pass of each worker of the offsite copy, and return its new state.
+
+    The wait goes on while ``progress`` returns new values.
+    """
     before = float(shell(cluster, "date +%s.%N"))
     name = f"{cluster.topology.backup[0]}-{'s3' if kind == 's3' else 'mirror'}"
     engine.cli.docker("restart", cluster.topology.container(name))
@@ -67,7 +70,7 @@ def copied(cluster, kind):
         found = pgbackrest.state(cluster.topology)["copies"][kind]
         return None if found["complete"] > before else str(found)
 
-    wait_until(missing, "Copie", 180)
+    wait_progressing(missing, progress, "Copie", 180)
     return pgbackrest.state(cluster.topology)["copies"][kind]
 
 

@@ -51,7 +51,10 @@ def test_lock_is_read_back(cluster, minio):
     assert "mode GOVERNANCE" in refused(cluster, "backup.check", code=1)
 
     minio.lock(BUCKET, "COMPLIANCE")
-    assert round(copied(cluster, "s3")["days"]) == 60
+    # MinIO changes the mode only on a new version. Each file that the earlier modules left in the
+    # repository gets one, so the pass has no fixed length.
+    state = copied(cluster, "s3", lambda: {version for _, version in minio.versions(BUCKET)})
+    assert round(state["days"]) == 60
     assert not [*mirror.warnings(cluster.topology, repository.observe(cluster.topology))]
 
 

@@ -197,6 +197,9 @@ class LockKeeper:
             locks = read(list(batch))
             self._known |= {batch[path]: lock for path, lock in locks.items()}
             if due := {path: lock for path, lock in locks.items() if needs_renewal(lock, default)}:
-                failures += _renew(due, default)
+                try:
+                    failures += _renew(due, default)
+                except OSError as error:  # the other batches still need their locks
+                    failures.append(str(error))
         if failures:
             raise OSError(failures[0])

@@ -165,6 +165,28 @@ def test_lock_is_renewed_in_its_last_quarter_or_when_weaker(mode, days, default,
     assert object_lock.needs_renewal(lock, Lock(default, 160 * DAY, 100 * DAY)) == renewed
 
 
+def test_failed_batch_does_not_keep_the_next_one_from_its_locks(monkeypatch):
+    locks = dict.fromkeys(("copie:f/a", "copie:f/b"), Lock("", 0, 0))
+
+    def extend(due, default):
+        if "copie:f/a" in due:
+            raise OSError("timeout")
+        locks.update(dict.fromkeys(due, default))
+        return dict.fromkeys(due, 200)
+
+    monkeypatch.setattr(object_lock, "BATCH", 1)
+    monkeypatch.setattr(object_lock, "_default_lock", lambda _: Lock("COMPLIANCE", 60 * DAY, 0))
+    monkeypatch.setattr(object_lock, "_extend", extend)
+    monkeypatch.setattr(object_lock, "read", lambda paths: {path: locks[path] for path in paths})
+    monkeypatch.setattr(object_lock.rclone, "listing", lambda *_: dict.fromkeys("ab", File(1, 0)))
+    monkeypatch.setattr(object_lock.former, "archives", lambda _: {})
+
+    with pytest.raises(OSError, match="timeout"):
+        object_lock.LockKeeper(started()).renew(target.Target("s3", "copie:f", LOCKS))
+
+    assert [lock.mode for lock in locks.values()] == ["", "COMPLIANCE"]
+
+
 def started():
     """Return the status of a container that has just started."""
     return Status(stanzas.ROOT / "s3.json", [WAL, BACKUPS, DUMPS, LOCKS])

@@ -266,7 +266,11 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
         # Patroni only answers after the clients have been resumed, so do not wait for it.
         pool.shutdown(wait=False)
     if refusal := _refusal(order):
-        raise CitadelleError(f"Patroni refuse la bascule de {plan.leader} ({refusal}).")
+        raise CitadelleError(
+            f"Patroni refuse la bascule de {plan.leader} ({refusal}). Il écarte en particulier un "
+            "candidat qui met plus de deux secondes à lui répondre : voyez l'état et la charge de "
+            f"{plan.target} (« invoke status »), puis relancez la commande."
+        )
     return int(state["timeline"])
 
 

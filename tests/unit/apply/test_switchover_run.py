@@ -197,9 +197,10 @@ def test_slow_poolers_leave_no_time(cluster: Cluster, monkeypatch: pytest.Monkey
 
 
 def test_refusal_of_patroni_is_told_at_once(cluster: Cluster) -> None:
-    """The error quotes Patroni's answer."""
+    """The error quotes Patroni's answer, and names the node to look at and the next command."""
     cluster.stuck = "patroni"
-    with pytest.raises(CitadelleError, match=r"refuse la bascule de pg1 .*412 no good candidates"):
+    told = r"refuse la bascule de pg1 .*412 no good candidates.* de pg2 \(« invoke status »\)"
+    with pytest.raises(CitadelleError, match=told):
         run(cluster)
 
 

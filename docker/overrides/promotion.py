@@ -1,4 +1,4 @@
-"""Promote onto an unused timeline number, and keep a damaged standby from being preferred.
+"""Promote at once onto an unused timeline number, and keep a damaged standby from being preferred.
 
 PostgreSQL takes the first number without a history file, and reads no archive for it here
 (docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one.
@@ -6,9 +6,15 @@ PostgreSQL takes the first number without a history file, and reads no archive f
 
 from __future__ import annotations
 
+import re
+import signal
+import threading
+import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import psutil
 from backup.repository.timelines import MOST_SKIPPED
 from failover.others import touched_within
 from patroni.ha import Ha
@@ -24,6 +30,9 @@ NOSYNC = Path(markers.NOSYNC)
 NOFAILOVER, NOFAILOVER_SECONDS = Path(markers.NOFAILOVER), 20
 SYNC = Path(markers.SYNC)
 CLOSED = Path(markers.PROMOTE_CLOSED)
+# The title of the process that replays the WAL, which has the cluster's name if there is one.
+STARTUP = re.compile(r"postgres: (\S+: )?startup *($|recovering|waiting)")
+WAKE_SECONDS = 0.1
 
 
 def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
@@ -54,6 +63,28 @@ def _start_on_own_timeline(server: Postgresql, *args: object, **kwargs: object) 
     return _patroni_start(server, *args, **kwargs)
 
 
+def _repeat_request(startup: psutil.Process) -> None:
+    """Send the startup process the signal of a promotion, until it ends."""
+    with suppress(psutil.NoSuchProcess):
+        while True:
+            startup.send_signal(signal.SIGUSR2)
+            time.sleep(WAKE_SECONDS)
+
+
+def _wake_until_promoted(server: Postgresql, seconds: int) -> object:
+    """Keep PostgreSQL from sleeping for ``wal_retrieve_retry_interval`` before its promotion.
+
+    It does so if the request arrives just as it starts a walreceiver, unless another signal follows
+    (``WaitForWALToBecomeAvailable``). Patroni's reload, just before, makes it start one.
+    """
+    postmaster = server.is_running()
+    for child in postmaster.children() if postmaster else ():
+        with suppress(psutil.NoSuchProcess):
+            if STARTUP.match(" ".join(child.cmdline())):
+                threading.Thread(target=_repeat_request, args=(child,), daemon=True).start()
+    return _patroni_wait(server, seconds)
+
+
 def _healthiest_or_closed(loop: Ha) -> bool:
     """Let the candidate of a manual failover take the lock while PostgreSQL is still starting.
 
@@ -81,10 +112,11 @@ def _effective_tags(loop: Ha) -> dict[str, Any]:
 
 
 require(Ha, "state_handler", "dcs", "cluster")
-require(Postgresql, "wal_dir", "is_starting", "name")
+require(Postgresql, "wal_dir", "is_starting", "is_running", "name")
 _patroni_prepromote = override(
     Ha, "process_sync_replication_prepromote", "29eb4b23136e", _skip_taken_timelines
 )
 _patroni_is_healthiest = override(Ha, "is_healthiest_node", "98e358ccbbda", _healthiest_or_closed)
 _patroni_tags = override(Ha, "get_effective_tags", "9eb97ad50f94", _effective_tags)
+_patroni_wait = override(Postgresql, "_wait_promote", "fcd04219acbf", _wake_until_promoted)
 _patroni_start = override(Postgresql, "start", "3dfac79dd0cb", _start_on_own_timeline)

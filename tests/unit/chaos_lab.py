@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -144,7 +145,7 @@ class Lab:
         self.blinded = ""
         self.loads = SimpleNamespace(
             mark=self._mark,
-            acknowledged=dict,
+            acknowledged=({"pooler": count} for count in itertools.count(step=100)).__next__,
             unheard=lambda _since=None: [],
             pooled=SimpleNamespace(result=result()),
             direct=SimpleNamespace(result=result()),

@@ -47,6 +47,8 @@ TAIL_SECONDS = 3.0
 SLACK_SECONDS = 60.0
 # The baseline is two seconds of writes by the three probes that reach the primary.
 BASELINE_WRITES = 30
+# A killed primary still acknowledges the writes in flight, so fewer do not show a recovery.
+RESUMED_WRITES = 40
 # How long a restarted Prometheus may take to reload its data.
 WATCH_SECONDS = 60.0
 
@@ -164,7 +166,7 @@ def once(
                 injection = _inject_and_restore(fault, context, loads, judge, incidents, hold)
                 # Crash recovery, pg_rewind and replay take longer under the workload.
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
-                healthy = _recover(seconds, tools, incidents)
+                healthy = _recover(seconds, tools, loads, incidents)
                 unanswered = _tail(judge, loads, incidents, is_healthy=healthy is not None)
         seen = outcome.probe_stats(judge, injection.answers, unanswered)
     unproven = (*injection.unproven, *proofs.unmet(injection.checks, during=False))
@@ -237,9 +239,20 @@ def _restore(fault: Fault, context: FaultContext, incidents: list[str]) -> None:
         incidents += cleanup.undo_all(context.cluster)
 
 
-def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float | None:
+def _recover(
+    seconds: float, tools: Instruments, loads: Loads, incidents: list[str]
+) -> float | None:
     """Return the seconds to full health; None, with the reason, when nothing advances."""
     start = time.monotonic()
+    before = sum(loads.acknowledged().values())
+
+    def interrupted() -> str | None:
+        writes = sum(loads.acknowledged().values()) - before
+        return None if writes >= RESUMED_WRITES else f"{writes} écritures acquittées"
+
+    # A health check runs a command in each container, which would lengthen the measured outage.
+    with ignoring(CitadelleError):  # the health check then gives the cause
+        wait_until(interrupted, "Reprise des écritures", FIRST_WRITE_SECONDS)
     try:
         # Check twice: a check that began just after the fault may have read stale state in etcd.
         for _ in range(2):

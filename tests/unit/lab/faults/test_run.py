@@ -118,6 +118,22 @@ def test_load_that_never_writes_again_fails_the_run(monkeypatch: pytest.MonkeyPa
     assert found.problems() == ["aucune écriture acquittée (pooler) après le retour à la santé"]
 
 
+def test_health_is_checked_only_once_writes_have_resumed() -> None:
+    """Its commands would take the CPU from the failover that is being measured."""
+    lab = Lab([])
+    counts = iter([40, 48, 48, 200, 300])
+
+    def acknowledged():
+        count = next(counts)
+        lab.journal.append(count)
+        return {"pooler": count}
+
+    lab.loads.acknowledged = acknowledged
+    run.once(chaos_lab.fault(restore=lab.note("remise")), chaos_lab.context(), lab.tools())
+
+    assert lab.journal[lab.journal.index("remise") :][1:6] == [40, 48, 48, 200, "sain ?"]
+
+
 def test_background_work_that_stops_early_is_a_missed_target() -> None:
     """The fault, or the samples on which it is judged, would cover only a part of its duration."""
     tried = threading.Event()

@@ -4,6 +4,7 @@ import subprocess
 import sys
 
 from citadelle.base.workspace import ROOT
+from citadelle.clients import engine
 
 # The first three releases have the number 1.0.0.
 COMMITS = {
@@ -16,6 +17,7 @@ COMMITS = {
     "1.4.0": "f186b57d",
     "1.5.0": "17ec02d1",
     "1.6.0": "91f51f08",
+    "2.0.0": "9edf1fc9",
 }
 
 
@@ -36,6 +38,14 @@ def extracted(commit):
     path.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x", "-C", path], input=archive(commit), check=True)
     return path
+
+
+def install_programs(release, container, folder):
+    """Put a release's backup programs in a container, with the package that they import."""
+    for source, name in (("docker/backup", "backup"), ("citadelle", "citadelle")):
+        files = archive(COMMITS[release], source)
+        engine.execute(container, "mkdir", "-p", f"{folder}/{name}")
+        engine.execute(container, "tar", "-xC", f"{folder}/{name}", stdin=files)
 
 
 def python(release, *arguments, **options):

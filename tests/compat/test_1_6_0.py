@@ -1,7 +1,6 @@
 """Test the upgrade from 1.6.0: two monitoring nodes, a silence, backups' ages, libpq's URIs."""
 
 import json
-import subprocess
 import time
 from types import SimpleNamespace
 
@@ -9,7 +8,6 @@ import pytest
 import yaml
 
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import ROOT, version
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab import sandbox
@@ -23,9 +21,7 @@ from tests.compat._releases import COMMITS
 from tests.operator import change_env
 from tests.resilience._clients import served
 
-VERSION = "1.6.0"
-RELEASE = COMMITS[VERSION]
-NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+RELEASE = COMMITS["1.6.0"]
 FILE = """
 databases:
   DPI-Prod: {owner: dpi}
@@ -103,16 +99,6 @@ def before(old, new, tmp_path_factory):
     return found
 
 
-def test_changed_product_has_a_new_version():
-    """Only version numbers are compared before a cluster is changed."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
-
-
 def test_no_outage_and_nothing_left(new, before):
     plan = json.loads(new.invoke("plan", "--json"))
 
@@ -166,7 +152,6 @@ def test_backup_still_restores(new, before):
     assert restore_table(new, before.moment) == before.rows
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     assert_release_is_refused(old)
 

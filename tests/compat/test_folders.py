@@ -61,7 +61,7 @@ databases:
       app.jwt_secret: {secret: api-jwt}
 """,
 }
-ENCRYPTED = ("1.2.0", "1.5.0")
+ENCRYPTED = ("1.2.0", "1.5.0", "2.0.0")
 WRITE_EXPORT = """
 import io, pathlib, sys
 from citadelle.backup.export_set import ExportSet
@@ -182,4 +182,4 @@ def test_only_releases_before_1_6_0_are_stopped_for_their_upgrade(release):
     ]
 
     assert any(older_images.HAPROXY in container.entrypoint for container in containers)
-    assert older_images.are_among(containers) is (release not in ("1.6.0", "this checkout"))
+    assert older_images.are_among(containers) is (release not in (*since("1.6.0"), "this checkout"))

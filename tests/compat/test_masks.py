@@ -13,7 +13,7 @@ from citadelle.databases.dump.source import Source
 from citadelle.model.env import identity
 from tests import masks, standalone, team
 from tests.compat import _releases
-from tests.compat._releases import COMMITS, since
+from tests.compat._releases import since
 
 PEOPLE = """
 CREATE TABLE personnes AS
@@ -74,9 +74,7 @@ SealedWriter(copy, more[:1], 1767225600).write(pathlib.Path(more[1]), len)
 def server(mask_image):
     with standalone.postgresql(mask_image) as container:
         for release in since("1.3.0"):
-            folder, programs = f"/tmp/{release}", _releases.archive(COMMITS[release], "docker")
-            engine.execute(container, "mkdir", folder)
-            engine.execute(container, "tar", "-xC", folder, "backup", stdin=programs)
+            _releases.install_programs(release, container, f"/tmp/{release}")
         yield Source(container, "postgres")
 
 

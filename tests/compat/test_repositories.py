@@ -9,18 +9,17 @@ from dataclasses import dataclass
 
 import pytest
 
-from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Tmpfs
 from citadelle.model.topology.roles import UID, Role
 from tests.backup import _local_repository, _losses
 from tests.backup._local_repository import HOME
 from tests.backup._losses import BACKUPS, COPY, SEGMENTS, History
 from tests.compat import _releases
-from tests.compat._releases import COMMITS
 
-PROGRAMS = "/tmp/release/backup"
+# Nothing can be executed from /tmp.
+PROGRAMS = f"{HOME}/release"
 # Without `site`, this checkout's programs cannot be imported by mistake.
-PYTHON = f'PYTHONPATH={PROGRAMS}:{PROGRAMS}/.. /usr/bin/python3 -Sc "$1"'
+PYTHON = f'PYTHONPATH={PROGRAMS}/backup:{PROGRAMS} /usr/bin/python3 -Sc "$1"'
 # Up to release 1.2.0, there was one key, and so one configuration.
 ONE_CONFIGURATION = 'archives.PGBACKREST[1] = "--config=/etc/citadelle/pgbackrest-main.conf"'
 # Without any node in its configuration, a release removes its record of damaged pages.
@@ -61,6 +60,14 @@ SCRIPTS = {
     "1.5.0": (
         "from backup.repository import take\n"
         "from backup.mirror import StanzaCopier, Status, Target, own_folder",
+        TAKE,
+        WORKERS,
+    ),
+    "2.0.0": (
+        "from backup.repository import take\n"
+        "from backup.copies.stanza_passes import StanzaCopier\n"
+        "from backup.copies.status import Status\n"
+        "from backup.copies.target import Target, own_folder",
         TAKE,
         WORKERS,
     ),
@@ -114,9 +121,7 @@ def history(image, release):
     """A full backup that the release has taken."""
     copy_disk = Tmpfs(COPY, UID[Role.COPY], "size=200m")
     with _local_repository.started(image, more_mounts=[copy_disk]) as server:
-        programs = _releases.archive(COMMITS[release], "docker/backup")
-        server.shell(f"mkdir -p {PROGRAMS}")
-        engine.execute(server.container, "tar", "-xC", PROGRAMS, stdin=programs)
+        _releases.install_programs(release, server.container, PROGRAMS)
         found = ReleasedHistory(server, release=release)
         found.start()
         yield found

@@ -19,6 +19,7 @@ FORMAT_1 = RELEASES["c34f391"]
 FORMAT_2 = RELEASES["d460831"]
 FORMAT_7 = RELEASES["f186b57d"]
 FORMAT_9 = RELEASES["91f51f08"]
+LAST_RELEASE = RELEASES["9edf1fc9"]
 
 every_release = pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
 

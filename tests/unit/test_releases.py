@@ -1,4 +1,4 @@
-"""Test that the commands and JSON keys of release 1.6.0 keep working."""
+"""Test that the commands and JSON keys of the last release keep working."""
 
 from dataclasses import replace
 
@@ -7,7 +7,7 @@ from nox import registry
 import noxfile  # noqa: F401  # registers its sessions
 from citadelle.clients.etcd import Member
 from tasks import namespace
-from tests.unit.former_homes import FORMAT_9 as RELEASE
+from tests.unit.former_homes import LAST_RELEASE as RELEASE
 from tests.unit.observe.test_status import replica, status_with
 
 
